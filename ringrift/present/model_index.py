@@ -24,9 +24,15 @@ def average_gains(gains: Sequence[GainView]) -> GainView:
 def label_matches(model: ModelView) -> list[tuple[str, MatchView]]:
     """Return all of a model's matches, each with the name of its kind."""
     return [
-        *(("sequential" if match.early else "fixed length", match) for match in model.matches),
+        *((_label_test(match), match) for match in model.matches),
         *(("rating", match) for match in model.rating_matches),
     ]
+
+
+def _label_test(match: MatchView) -> str:
+    if match.equal_time:
+        return "equal time"
+    return "sequential" if match.early else "fixed length"
 
 
 class ModelIndex:

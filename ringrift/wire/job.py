@@ -229,6 +229,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
             candidate in that seat. The result is then `GamesDone`.
         undecided_openings: Skip the openings that the first player can win in one turn. For
             `games`, the seed's prefix determines this instead.
+        opponent_simulations: Replaces `simulations` for an opponent that is a model.
     """
 
     candidate: Weights
@@ -243,6 +244,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     games: tuple[Annotated[int, msgspec.Meta(ge=0, le=1_000_000)], ...] = ()
     undecided_openings: bool = True
+    opponent_simulations: Simulations | None = None
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob

@@ -96,6 +96,7 @@ class Terms(_Document, frozen=True, kw_only=True):
         minimum_games: The `promotion.minimum_games` setting.
         minimum_openings: The `promotion.minimum_openings` setting.
         distinct_share: The `promotion.distinct_share` setting.
+        champion_simulations: The champion's simulations per move, in a match at equal time.
     """
 
     config: ConfigName
@@ -113,6 +114,7 @@ class Terms(_Document, frozen=True, kw_only=True):
     minimum_games: int = 40
     minimum_openings: int = 20
     distinct_share: Annotated[float, Meta(ge=0, le=1)] = 0.9
+    champion_simulations: Simulations | UnsetType = UNSET
 
     @property
     def seats(self) -> int:

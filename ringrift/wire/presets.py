@@ -42,6 +42,17 @@ PARAMETERS: Final[dict[Preset, int]] = {
     "v5-heavy-large": 15_900_000,
 }
 """Approximate parameter counts, which vary slightly with the game configuration."""
+SERVING_COSTS: Final[dict[Preset | None, float]] = {
+    "scout": 1.0,
+    "scout64": 2.0,
+    "tiny": 1.25,
+    "tiny64": 2.0,
+    "v2": 8.0,
+}
+"""The CPU time of an unbatched simulation relative to `scout`, for the presets that CPUs can serve.
+
+The costs are fixed, because a panel's members must play the same games on different hardware.
+"""
 LARGE_MODEL_BYTES: Final = 2_000_000
 """Model size at which CPU training becomes slow. `tiny` is 0.6 to 0.9 MB; `v2` is over 3 MB."""
 GPU_ONLY_PRESETS: Final[frozenset[Preset]] = frozenset(
@@ -59,6 +70,12 @@ _PRESET_BY_ARCHITECTURE: Final[dict[str, Preset]] = {
 def find_preset(architecture: str | None) -> Preset | None:
     """Return the preset of an architecture name, with or without lookahead features."""
     return _PRESET_BY_ARCHITECTURE.get(architecture or "")
+
+
+def estimate_serving_cost(architecture: str | None, size_bytes: int) -> float:
+    """Return an entry of `SERVING_COSTS`, or scale that of `v2` by the size of the weights."""
+    scaled = max(1, round(SERVING_COSTS["v2"] * size_bytes / (4 * PARAMETERS["v2"])))
+    return SERVING_COSTS.get(find_preset(architecture), scaled)
 
 
 def describe_architecture(architecture: str | None) -> str:

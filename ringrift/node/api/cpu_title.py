@@ -2,7 +2,7 @@
 
 from ringrift.node.api.references import resolve_config, resolve_model
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu, is_gpu_model
 from ringrift.node.pipeline.models.cpu_champions import find_previous_cpu_champion
 from ringrift.node.state import commands
 from ringrift.node.state.state import ClusterState
@@ -23,7 +23,7 @@ def build_cpu_title_change(
     config = request.config
     row = resolve_config(state, config)
     model = request.model and resolve_model(state, config, request.model)
-    if model and is_gpu_model(state, state.models.rows[model]):
+    if model and not can_serve_on_cpu(state, state.models.rows[model]):
         raise RequestError(409, f"Model {model[:12]} needs a GPU, so it cannot be the CPU champion")
     if row.champion is None or not is_gpu_model(state, state.models.rows[row.champion]):
         return None

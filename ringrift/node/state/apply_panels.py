@@ -17,7 +17,13 @@ from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
 from ringrift.node.state.tallies import DecidedTest, Tally, UncertifiedTest
 from ringrift.node.state.titles import list_titles
-from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
+from ringrift.node.state.work import (
+    RATING_PREFIX,
+    EqualTimeOutcome,
+    EvaluationOutcome,
+    EvaluationWork,
+    Item,
+)
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.events import (
@@ -254,7 +260,8 @@ def save_panel(tables: Tables, panel: Panel) -> None:
         for task, result in zip(stage.tasks, stage.results, strict=True):
             if stage.kind != "match" or result is None or task.member in panel.excluded:
                 continue
-            outcome = EvaluationOutcome(
+            is_timed = terms.champion_simulations and task.opponent == terms.champion
+            outcome = (EqualTimeOutcome if is_timed else EvaluationOutcome)(
                 build_histogram(result.count_block_wins(terms.seats), terms.seats),
                 result.distinct_openings,
                 result.distinct_games,

@@ -1,7 +1,7 @@
 """Apply the results of work: check each report, then record its matches or publish its model."""
 
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from ringrift.base.config_names import count_players
 from ringrift.node.state import apply_work, reports
@@ -15,6 +15,8 @@ from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.work import (
+    EqualTime,
+    EqualTimeOutcome,
     EvaluationOutcome,
     EvaluationWork,
     Item,
@@ -133,6 +135,8 @@ def _record_match(
     starts_test = work.first_opening == 0 and not work.rating
     if starts_test if is_resumable else is_chunk:
         outcome = replace(outcome, early=True)
+    if isinstance(work.simulations, EqualTime):
+        outcome = EqualTimeOutcome(*astuple(outcome))
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
     row = tables.configs.rows[item.config]
     # A candidate has one tally, so a match against the other title holder is not added to it.

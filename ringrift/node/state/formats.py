@@ -166,7 +166,7 @@ LOOKAHEAD_VERSION_2 = 17
 """All nodes can load models with version 2 of the lookahead features."""
 
 TITLES = 17
-"""The CPU champion has the champion's history, panels, manual promotion and rollback."""
+"""The CPU champion has the champion's history, panels and rollback, and is tested at equal time."""
 
 CONCURRENT_MATCHES = 17
 """A node can claim several matches of one configuration, even if they are not assigned to it."""
@@ -277,6 +277,9 @@ SINCE: dict[str, int] = {
     "SetCpuChampion": CPU_CHAMPIONS,
     "SetCpuChampion.verdict": TITLES,
     "SetChampion.title": TITLES,
+    "EqualTime": TITLES,
+    "EqualTimeOutcome": TITLES,
+    "Terms.champion_simulations": TITLES,
     "cpu_histories": TITLES,
     "RollBack.title": TITLES,
     "RollBack.restored": TITLES,

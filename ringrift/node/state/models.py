@@ -21,6 +21,7 @@ from ringrift.node.state.work import (
     MAIN_TRACK,
     RATING_PREFIX,
     Count,
+    EqualTimeOutcome,
     EvaluationOutcome,
     TrainingOutcome,
 )
@@ -188,7 +189,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
     games_seen: int
     rows_seen: int
     training: TrainingOutcome | None
-    matches: dict[str, EvaluationOutcome] = {}
+    matches: dict[str, EvaluationOutcome | EqualTimeOutcome] = {}
     verdict: Verdict | None = None
     copies: tuple[str, ...] | UnsetType = UNSET
     state_copies: tuple[str, ...] | UnsetType = UNSET
@@ -201,6 +202,11 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
             return self.imported
         assert self.training is not None, self
         return self.training
+
+    @property
+    def has_rated_match(self) -> bool:
+        """Whether the model has played a match at equal simulations."""
+        return any(not isinstance(it, EqualTimeOutcome) for it in self.matches.values())
 
     @property
     def track(self) -> str:

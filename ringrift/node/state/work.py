@@ -233,6 +233,13 @@ class PanelTask(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=Fals
     games: GameNumbers
 
 
+class EqualTime(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
+    """The simulations per move that two architectures search in the same time (format 17)."""
+
+    candidate: Simulations
+    opponent: Simulations
+
+
 class EvaluationWork(
     msgspec.Struct,
     frozen=True,
@@ -256,7 +263,7 @@ class EvaluationWork(
     candidate: Sha256
     opponent: Opponent
     openings: Annotated[int, msgspec.Meta(ge=1, le=10_000)]
-    simulations: Simulations
+    simulations: Simulations | EqualTime
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | UnsetType = UNSET
     rating: Literal["automatic", "manual"] | UnsetType | None = UNSET
@@ -266,15 +273,25 @@ class EvaluationWork(
     def for_task(terms: Terms, stage: int, number: int, tasks: Sequence[Task]) -> "EvaluationWork":
         """Return the payload for the `number`-th of a stage's tasks."""
         games = tasks[number].list_games(terms)
+        simulations = terms.simulations
+        if terms.champion_simulations and tasks[number].opponent == terms.champion:
+            simulations = EqualTime(simulations, terms.champion_simulations)
         return EvaluationWork(
             candidate=terms.candidate,
             opponent=tasks[number].opponent,
             openings=max(1, -(-len(games) // terms.seats)),
-            simulations=terms.simulations,
+            simulations=simulations,
             first_opening=0,
             rating=None,
             task=PanelTask(stage, number, terms.seed, games),
         )
+
+    @property
+    def budgets(self) -> tuple[int, int]:
+        """The simulations per move of the candidate and of the opponent."""
+        if isinstance(self.simulations, EqualTime):
+            return self.simulations.candidate, self.simulations.opponent
+        return self.simulations, self.simulations
 
     @property
     def match_key(self) -> str:
@@ -393,13 +410,17 @@ class EvaluationOutcome(
 
         Chunks never share openings. Duplicate games are detected only within a chunk.
         """
-        return EvaluationOutcome(
+        return type(chunk)(
             tuple(map(add, self.histogram, chunk.histogram)),
             self.distinct_openings + chunk.distinct_openings,
             self.distinct_games + chunk.distinct_games,
             self.seconds + chunk.seconds,
             early=self.early or chunk.early,
         )
+
+
+class EqualTimeOutcome(EvaluationOutcome, frozen=True, tag="equal-time"):
+    """The stored result of a match at `EqualTime`, which is not on the scale of the ratings."""
 
 
 Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome | TaskResult

@@ -100,11 +100,11 @@ class _Arena:
         self._seed, self._started = derive_seed(job.seed or job.run_id, "match"), context.clock()
         self._model_players: list[NetworkPlayer] = []
         self._concurrent_games = _SERVER_CONCURRENCY
-        candidate = self._create_player(job.candidate)
+        candidate = self._create_player(job.candidate, job.simulations)
         opponent = (
             baseline(job.opponent, self.tables)
             if isinstance(job.opponent, str)
-            else self._create_player(job.opponent)
+            else self._create_player(job.opponent, job.opponent_simulations or job.simulations)
         )
         self._lone: Player = opponent if job.reverse else candidate
         self._others: Player = candidate if job.reverse else opponent
@@ -189,14 +189,14 @@ class _Arena:
     def _count_result(self, lone_won: bool) -> None:
         self._candidate_wins += lone_won != self._job.reverse
 
-    def _create_player(self, weights: Weights) -> NetworkPlayer:
+    def _create_player(self, weights: Weights, simulations: int) -> NetworkPlayer:
         slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
         evaluator = self._load(weights, slots)
         concurrent_games = _choose_concurrency(self._job.config, evaluator)
         self._concurrent_games = min(self._concurrent_games, concurrent_games)
         # Each slot has a search tree, which takes megabytes on a large board.
         slots = min(slots, concurrent_games)
-        player = match_player(self.tables, evaluator, self._job.simulations, slots=slots)
+        player = match_player(self.tables, evaluator, simulations, slots=slots)
         self._model_players.append(player)
         return player
 

@@ -88,6 +88,7 @@ class MatchView(View, frozen=True):
         low: The lower 95% confidence bound on the score, with each opening as one sample.
         high: The upper 95% confidence bound.
         early: Whether early stopping was allowed, which biases the score away from even.
+        equal_time: Whether the slower architecture had fewer simulations. Ratings omit the match.
     """
 
     opponent: str
@@ -98,6 +99,7 @@ class MatchView(View, frozen=True):
     low: float
     high: float
     early: bool = False
+    equal_time: bool = False
 
 
 class EvaluatorView(View, frozen=True):

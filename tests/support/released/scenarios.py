@@ -14,7 +14,14 @@ from ringrift.node.state import formats
 from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.models import Check, Verdict
-from ringrift.node.state.work import EvaluationWork, Needs, Payload, TransferOutcome, TransferWork
+from ringrift.node.state.work import (
+    EqualTime,
+    EvaluationWork,
+    Needs,
+    Payload,
+    TransferOutcome,
+    TransferWork,
+)
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.job import GameStats, ShardQuality
@@ -814,6 +821,16 @@ def cpu_title_history(log: Transcript) -> None:
     log.do(c.RollBack(champion=C, **common))
     log.do(c.RollBack(champion=C, restored=A, **common))
     log.do(c.SetChampion(model=C, **common))
+
+
+@since(17)
+def equal_time(log: Transcript) -> None:
+    publish(log, A)
+    log.do(promote(A, against=None))
+    publish(log, B)
+    for first in (0, 20):
+        item = log.add(EvaluationWork(B, A, 20, EqualTime(85, 256), first_opening=first))
+        log.do(c.CompleteWork(item=item, claim=log.claim().claim, outcome=match(8, 8, 4)))
 
 
 @since(16)

@@ -12,7 +12,7 @@ from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
 from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import even_utility
-from ringrift.train.games.player import BaselinePlayer, SearchPlayer
+from ringrift.train.games.player import BaselinePlayer, SearchPlayer, match_player
 from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.train.tactics.wins import WinFinder, WinSearch
 from ringrift.wire.job import (
@@ -199,3 +199,16 @@ def test_job_or_panel_seed_selects_undecided_openings(monkeypatch, job, is_filte
     monkeypatch.setattr(WinFinder, "find", lambda _, row: checked.append(row) or WinSearch((), 0))
     run(openings=1, **job)
     assert bool(checked) == is_filtered
+
+
+@pytest.mark.parametrize(("opponent_simulations", "expected"), [(None, [2, 2]), (4, [2, 4])])
+def test_each_model_searches_with_its_own_budget(instead, opponent_simulations, expected):
+    budgets = []
+
+    def create(tables, evaluator, simulations, *, slots, original=match_player):
+        budgets.append(simulations)
+        return original(tables, evaluator, simulations, slots=slots)
+
+    instead(match_player, create)
+    run(stop_after=0, opponent=MODEL, opponent_simulations=opponent_simulations)
+    assert budgets == expected

@@ -102,10 +102,11 @@ def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]
     totals = state.shards.selfplay_totals_for(config)
     decisions = totals.decisions / totals.games if totals.games else parsed.board_spec.cells
     # In each opening's games, the candidate takes every seat once and the opponent the others.
-    parameters = (size[0] + (parsed.players - 1) * size[1]) / _BYTES_PER_PARAMETER
+    own, others = work.budgets
+    parameters = (own * size[0] + (parsed.players - 1) * others * size[1]) / _BYTES_PER_PARAMETER
     needs = Needs(
         gpu=prefers_gpu and has_gpu_node(state, "evaluation", unreachable),
-        gflop=_estimate_gflop(config, parameters, work.openings * decisions * work.simulations),
+        gflop=_estimate_gflop(config, parameters, work.openings * decisions),
         gpu_memory_bytes=CUDA_CONTEXT_BYTES + 2 * sum(size),
     )
     return replace(item, needs=needs)

@@ -18,7 +18,7 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK, Item, training_track
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import GPU_ONLY_PRESETS, find_preset
+from ringrift.wire.presets import GPU_ONLY_PRESETS, SERVING_COSTS, find_preset
 
 DEFAULT_GPU_PRESET: Final[Preset] = "v3"
 GPU_MODEL_BYTES: Final = 10_000_000
@@ -35,6 +35,12 @@ def is_gpu_model(state: ClusterState, model: Model) -> bool:
     preset = find_preset(model.provenance.architecture or None)
     is_large = preset in GPU_ONLY_PRESETS if preset else model.provenance.bytes >= GPU_MODEL_BYTES
     return is_large and _has_used_gpus(state, model.config)
+
+
+def can_serve_on_cpu(state: ClusterState, model: Model) -> bool:
+    """Return whether a model is fast enough for the CPU title, whichever device trained it."""
+    is_fast = find_preset(model.provenance.architecture or None) in SERVING_COSTS
+    return (is_fast and state.features.titles) or not is_gpu_model(state, model)
 
 
 def _has_used_gpus(state: ClusterState, config: str) -> bool:

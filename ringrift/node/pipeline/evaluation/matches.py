@@ -4,22 +4,35 @@
 the reasons for every verdict remain available.
 """
 
+from itertools import takewhile
+
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu, is_gpu_model
+from ringrift.node.pipeline.models.growth import architecture_name, architectures_differ
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork, Item
+from ringrift.node.state.titles import CPU_CHAMPION, get_title
+from ringrift.node.state.work import (
+    EVALUATION_PRIORITY,
+    EqualTime,
+    EqualTimeOutcome,
+    EvaluationWork,
+    Item,
+)
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import SequentialTest, promotion_test
+from ringrift.wire.presets import estimate_serving_cost
 
 SIMULATION_DIVISOR = 4
 MIN_REDUCED_SIMULATIONS = 8
 """The reduced search budget is close to that of self-play."""
+EQUAL_TIME_SIMULATIONS = 256
+"""The faster model's budget at equal time. With 32, a model can win that loses when served."""
 
 
 def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
@@ -37,7 +50,9 @@ def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item
 def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
     """Return the CPU champion if a candidate must beat it before it may play the champion."""
     row = state.configs.rows[model.config]
-    if not row.cpu_champion or row.cpu_champion == model.sha256 or is_gpu_model(state, model):
+    if not row.cpu_champion or row.cpu_champion in (model.sha256, row.champion):
+        return None
+    if is_gpu_model(state, model) and not _is_cpu_challenger(state, model):
         return None
     panel = state.panels.rows.get(model.sha256)
     # A test that started before there was a CPU champion runs to its end.
@@ -50,6 +65,23 @@ def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
         )
     )
     return None if has_played_champion else row.cpu_champion
+
+
+def _is_cpu_challenger(state: ClusterState, model: Model) -> bool:
+    """Return whether a GPU model is fast enough, and is the first to try since the last promotion.
+
+    If every candidate had to win the CPU title first, the GPU track might never advance.
+    """
+    title = get_title(state.configs, model.config, CPU_CHAMPION)
+    if (played := model.matches.get(title.holder or "")) is not None:
+        return isinstance(played, EqualTimeOutcome)  # Or else it played for the other title.
+    champion = state.configs.rows[model.config].champion
+    holders = {title.holder, *title.former}
+    track = state.models.newest_of_track(model.config, model.track)
+    return can_serve_on_cpu(state, model) and not any(
+        other.generation < model.generation and holders & {other.sha256, *other.matches}
+        for other in takewhile(lambda it: it.sha256 != champion, track)
+    )
 
 
 def find_opponent(state: ClusterState, model: Model) -> str | None:
@@ -105,6 +137,20 @@ def choose_test_simulations(state: ClusterState, config: str, settings: Pipeline
     return _reduce_simulations(settings.evaluation_simulations)
 
 
+def choose_equal_time(state: ClusterState, model: Model) -> EqualTime | None:
+    """Return both players' simulations if a test decides the CPU title between architectures."""
+    holder = state.models.rows.get(find_opponent(state, model) or "")
+    if holder is None or not state.features.titles or not architectures_differ(model, holder):
+        return None
+    is_for_both = not is_gpu_model(state, model) and not is_gpu_model(state, holder)
+    if not is_for_both and holder.sha256 != state.configs.rows[model.config].cpu_champion:
+        return None
+    costs = [
+        estimate_serving_cost(architecture_name(it), it.provenance.bytes) for it in (model, holder)
+    ]
+    return EqualTime(*(max(2, round(EQUAL_TIME_SIMULATIONS * min(costs) / it)) for it in costs))
+
+
 def _reduce_simulations(simulations: int) -> int:
     return min(simulations, max(MIN_REDUCED_SIMULATIONS, simulations // SIMULATION_DIVISOR))
 
@@ -116,7 +162,8 @@ def build_evaluation_item(
     factor: float,
     target: str | None = None,
 ) -> AddWork:
-    """Build an evaluation item whose timeout is scaled by `factor`."""
+    """Build an evaluation item whose timeout is scaled by `factor`, and by a deeper search."""
+    factor *= max(1, max(work.budgets) / settings.evaluation_simulations)
     return AddWork(
         config=config,
         priority=EVALUATION_PRIORITY,

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.base.config_names import count_players
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
@@ -191,6 +192,8 @@ class PanelSource:
             minimum_openings=promotion.minimum_openings,
             distinct_share=promotion.distinct_share,
         )
+        if timed := matches.choose_equal_time(state, model):
+            terms = replace(terms, simulations=timed.candidate, champion_simulations=timed.opponent)
         if terms.simulations == baseline_simulations:
             return [c.OpenPanel(terms=terms)]
         return [c.OpenPanel(terms=terms, baseline_simulations=baseline_simulations)]

@@ -31,6 +31,7 @@ from ringrift.node.state.work import (
     MIN_MATCH_OPENINGS,
     RATING_PREFIX,
     RATING_PRIORITY,
+    EqualTimeOutcome,
     EvaluationWork,
 )
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
@@ -184,7 +185,8 @@ def _count_rating_openings(model: Model, opponent: str) -> int:
 def _estimate_seconds_per_opening(models: Sequence[Model]) -> float:
     """Return the mean duration of an opening in the models' slowest match."""
     outcomes = (outcome for model in models for outcome in model.matches.values())
-    slowest_s = max((it.seconds / sum(it.histogram) for it in outcomes), default=0.0)
+    untimed = (it for it in outcomes if not isinstance(it, EqualTimeOutcome))
+    slowest_s = max((it.seconds / sum(it.histogram) for it in untimed), default=0.0)
     return slowest_s or TARGET_DURATION_S / MIN_OPENINGS
 
 
@@ -219,10 +221,10 @@ def _list_curve_pairings(
 ) -> Iterator[Pairing]:
     """Yield a match for each untested model that is a step beyond its track's last point."""
     for model in frozen:
-        if model.matches or model.training is None or model.rolled_back:
+        if model.has_rated_match or model.training is None or model.rolled_back:
             continue
         track = iter_track(state, model.config, find_track(state, model))
-        last = next((other for other in track if other.matches), None)
+        last = next((other for other in track if other.has_rated_match), None)
         if last is None or last.sha256 not in ratings:
             continue
         has_grown = model.games_seen > CURVE_STEP * last.games_seen

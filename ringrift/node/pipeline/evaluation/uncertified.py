@@ -225,6 +225,7 @@ class UncertifiedSource:
         if opponent == self._champion:
             openings = self._choose_chunk_openings()
             simulations = matches.choose_test_simulations(self._state, config, self._pipeline)
+            simulations = matches.choose_equal_time(self._state, self.model) or simulations
         else:
             openings = self._pipeline.evaluation_openings
             simulations = matches.choose_match_simulations(self._state, config, self._pipeline)

@@ -12,7 +12,7 @@ from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.state.commands import Command, SetCpuChampion
 from ringrift.node.state.models import ConfigRow, Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, get_title
+from ringrift.node.state.titles import CPU_CHAMPION, get_title
 
 NAME = "cpu-champion"
 
@@ -32,7 +32,7 @@ def find_previous_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | N
     """Return the model that a rollback of a separate CPU champion restores, if there is one."""
     if not row.cpu_champion:
         return None
-    former = _iter_small_models(state, _iter_former_holders(state, row))
+    former = _iter_former_holders(state, row)
     return next((it for it in former if it.sha256 != row.cpu_champion), None)
 
 
@@ -63,13 +63,14 @@ def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) ->
 def _iter_fallbacks(state: ClusterState, row: ConfigRow) -> Iterator[Model]:
     """Yield the small former holders, and then the CPUs' self-play model."""
     playing = row.cpu_generator or row.generator or ""
-    return _iter_small_models(state, chain(_iter_former_holders(state, row), [playing]))
+    return chain(_iter_former_holders(state, row), _iter_small_models(state, [playing]))
 
 
-def _iter_former_holders(state: ClusterState, row: ConfigRow) -> Iterator[str]:
-    for name in (CPU_CHAMPION, CHAMPION):
-        yield from reversed(get_title(state.configs, row.name, name).former)
-    yield from (it.sha256 for it in state.models.newest_with_verdict(row.name, "promoted"))
+def _iter_former_holders(state: ClusterState, row: ConfigRow) -> Iterator[Model]:
+    former = reversed(get_title(state.configs, row.name, CPU_CHAMPION).former)
+    yield from (it for it in map(state.models.rows.get, former) if it and not it.rolled_back)
+    promoted = (it.sha256 for it in state.models.newest_with_verdict(row.name, "promoted"))
+    yield from _iter_small_models(state, chain(reversed(row.former_champions or ()), promoted))
 
 
 def _iter_small_models(state: ClusterState, hashes: Iterable[str]) -> Iterator[Model]:

@@ -26,7 +26,12 @@ from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tallies import Tally
-from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
+from ringrift.node.state.work import (
+    RATING_PREFIX,
+    EqualTimeOutcome,
+    EvaluationOutcome,
+    TrainingOutcome,
+)
 from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import Match, RatingFit
@@ -253,8 +258,9 @@ def collect_matches(models: Sequence[Model]) -> tuple[Match, ...]:
 
 @lru_cache(maxsize=MATCH_CACHE_SIZE)
 def _to_rated_match(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
-    """Return a match for rating, or None if it was a self-match or lacked diversity."""
-    if opponent == player or check_diversity(_to_score(outcome)) is not None:
+    """Return a match for rating, or None if it was a self-match, timed or lacked diversity."""
+    is_timed = isinstance(outcome, EqualTimeOutcome)
+    if opponent == player or is_timed or check_diversity(_to_score(outcome)) is not None:
         return None
     return Match.from_histogram(player, opponent, outcome.histogram, early=outcome.early)
 
@@ -357,4 +363,5 @@ def _build_match_view(opponent: str, outcome: EvaluationOutcome) -> MatchView:
         low=low,
         high=high,
         early=outcome.early,
+        equal_time=isinstance(outcome, EqualTimeOutcome),
     )

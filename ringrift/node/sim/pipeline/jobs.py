@@ -74,9 +74,9 @@ class Jobs:
                 return TRAINING_S
             case TransferWork():
                 return STARTUP_S
-            case EvaluationWork(task=task, openings=openings, simulations=simulations):
+            case EvaluationWork(task=task, openings=openings, budgets=budgets):
                 games = len(task.games) if task else openings * _count_seats(item.config)
-                return STARTUP_S + games * self.estimate_game_s(simulations)
+                return STARTUP_S + games * self.estimate_game_s(max(budgets))
 
     def estimate_game_s(self, simulations: int) -> float:
         """Return the duration of an evaluation game on the fastest worker."""

@@ -32,7 +32,8 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             candidate=context.resolve(work.candidate),
             opponent=opponent_model or work.opponent,
             openings=work.openings,
-            simulations=work.simulations,
+            simulations=work.budgets[0],
+            opponent_simulations=work.budgets[1],
             threads=context.threads,
             # Rating matches use unfiltered openings, like the matches against the anchor.
             judge=None if work.rating else opponent_model,

@@ -9,7 +9,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import spend_tests
 from ringrift.node.state.formats import NEWEST, PANELS
 from ringrift.node.state.models import Verdict
+from ringrift.node.state.work import EqualTimeOutcome
 from ringrift.train.stats.promotion import error_budget
+from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -19,6 +21,7 @@ from tests.support.node.state.cluster import (
     training,
     training_outcome,
 )
+from tests.support.node.state.consumers import reload
 
 STRONG, EQUAL = 0.75, 0.5
 
@@ -371,3 +374,21 @@ def test_each_title_has_its_own_error_budget() -> None:
     for holder in (*holders, holders[0]):
         spend_tests(cluster.state._tables, CONFIG, holder, 1)
     assert [cluster.state.panels.count_spent_tests(CONFIG, it) for it in holders] == [2, 1]
+
+
+def test_panel_certifies_a_match_at_equal_time() -> None:
+    cluster = PanelCluster(3)
+    holder = cluster.ledger.publish(100, architecture=TRUNKS["scout"])
+    cluster.do(c.SetChampion(config=CONFIG, model=holder, reason="first", by="n"))
+    model = cluster.ledger.publish(101, architecture=TRUNKS["scout64"])
+    cluster.strengths |= {holder: 0.5, model: STRONG}
+    terms = cluster.run(model).certificate.evidence.terms
+    assert (terms.simulations, terms.champion_simulations) == (128, 256)
+    state = reload(cluster.state)
+    works = (item.payload for item in state.work.matching(CONFIG, "evaluation"))
+    assert {it.opponent: it.budgets for it in works} == {
+        holder: (128, 256),
+        "heuristic-2": (32, 32),
+    }
+    matches = state.models.rows[model].matches
+    assert [name for name, it in matches.items() if isinstance(it, EqualTimeOutcome)] == [holder]

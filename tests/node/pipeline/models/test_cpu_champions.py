@@ -2,12 +2,17 @@
 
 import pytest
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evaluation.matches import find_opponent
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
+from ringrift.node.pipeline.models.ratings import collect_matches
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import CPU_CHAMPIONS
 from ringrift.node.state.results import Refused
+from ringrift.node.state.work import EqualTime, EvaluationWork
 from ringrift.wire.actions import SetChampion
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
@@ -52,7 +57,7 @@ def evaluate(cluster, beaten):
             opponents.append(work.opponent)
             wins = work.opponent in beaten or len(work.opponent) < 64
             outcome = match(0, 0, work.openings) if wins else match(work.openings, 0, 0)
-            claim = cluster.ledger.claim(node="gpu").claim
+            claim = cluster.ledger.claim(node="gpu" if "gpu" in state.members.rows else "n").claim
             cluster.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
         for command in decide_promotions(state, PromotionSettings()):
             assert not isinstance(cluster.do(command), Refused), command
@@ -166,3 +171,107 @@ def test_small_champion_is_rolled_back_under_either_title():
     cluster.promote(cluster.train()[""])
     change_title(cluster)
     assert cluster.row.champion == good
+
+
+def list_budgets(cluster, candidate):
+    """Return the simulations of a candidate's matches, by opponent."""
+    works = (item.payload for item in cluster.state.work.matching(CONFIG, "evaluation"))
+    return {it.opponent: it.simulations for it in works if it.candidate == candidate}
+
+
+@pytest.mark.parametrize(
+    ("network", "expected"),
+    [("scout", 8), ("scout64", EqualTime(128, 256)), ("v2", EqualTime(32, 256))],
+)
+def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, expected):
+    cluster = Cluster()
+    first = cluster.row.champion
+    cluster.settings = replace(cluster.settings, network=network)
+    candidate = cluster.train()[""]
+    evaluate(cluster, beaten={first})
+    assert list_budgets(cluster, candidate) == {first: expected, "heuristic-2": 32}
+    assert get_cpu_champion(cluster) == candidate
+    rated = collect_matches([cluster.state.models.rows[candidate]])
+    assert len(rated) == (2 if network == "scout" else 1)
+
+
+def test_faster_candidate_gets_the_larger_budget():
+    cluster = Cluster(network="scout64")
+    cluster.settings = replace(cluster.settings, network="scout")
+    candidate = cluster.train()[""]
+    evaluate(cluster, beaten=())
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 128)}
+
+
+@pytest.mark.compatibility
+def test_older_nodes_are_given_equal_simulations():
+    cluster = Cluster(CPU_CHAMPIONS, network="scout64")
+    cluster.settings = replace(cluster.settings, network="scout")
+    candidate = cluster.train()[""]
+    evaluate(cluster, beaten=())
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: 8}
+
+
+def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
+    cluster = Cluster(gpu_network="v2")
+    scout = cluster.row.champion
+    cluster.add_gpu()
+
+    def test_next(*beaten):
+        models = cluster.train()
+        cluster.reject(models[""], 20, 0, 0)
+        evaluate(cluster, beaten)
+        budgets = list_budgets(cluster, models["gpu"])
+        budgets.pop("heuristic-2", None)
+        return models["gpu"], budgets
+
+    first, budgets = test_next(scout)
+    assert budgets == {scout: 8}
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (first, scout)
+    assert test_next()[1] == {scout: EqualTime(32, 256)}
+    second, budgets = test_next(first)
+    assert budgets == {first: 8}
+    third, budgets = test_next(scout, second)
+    assert budgets == {scout: EqualTime(32, 256), second: 8}
+    assert cluster.row.champion == get_cpu_champion(cluster) == third
+    fourth, _ = test_next(third)
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (fourth, third)
+    change_title(cluster, fourth)
+    change_title(cluster)
+    assert get_cpu_champion(cluster) == third
+
+
+def test_slow_gpu_model_does_not_challenge_the_cpu_champion(cluster):
+    candidate = cluster.train()["gpu"]
+    evaluate(cluster, beaten=())
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: 8}
+
+
+@pytest.fixture
+def fast_gpu_track():
+    cluster = Cluster(gpu_network="v2")
+    cluster.first = cluster.row.champion
+    cluster.add_gpu()
+    return cluster
+
+
+def test_games_at_equal_simulations_do_not_count_for_the_cpu_title(fast_gpu_track):
+    cluster = fast_gpu_track
+    winner, rival = (cluster.train()["gpu"] for _ in range(2))
+    item = cluster.ledger.add(EvaluationWork(rival, cluster.first, 20, 8, first_opening=0))
+    claim = cluster.ledger.claim().claim
+    cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(0, 0, 20)))
+    cluster.promote(winner)
+    appoint(cluster)
+    assert find_opponent(cluster.state, cluster.state.models.rows[rival]) == winner
+
+
+def test_rollback_of_a_champion_also_takes_its_cpu_title(fast_gpu_track):
+    cluster = fast_gpu_track
+    for _ in range(2):
+        cluster.promote(cluster.train()["gpu"])
+        appoint(cluster)
+    change_title(cluster, cluster.row.champion)
+    perform(cluster.ledger, SetChampion(config=CONFIG, model=None))
+    appoint(cluster)
+    assert get_cpu_champion(cluster) == cluster.first

@@ -207,7 +207,7 @@ class Host(Worker):
     def _plan_match(self, config: str, work: EvaluationWork) -> Progress:
         parsed = Config.parse(config)
         games = len(work.task.games) if work.task else work.openings * parsed.players
-        size = games * _count_evaluations(config, work.simulations)
+        size = games * _count_evaluations(config, max(work.budgets))
         wait_s = costs.JOB_STARTUP_S + sum(
             map(self._download_model, (work.candidate, work.opponent))
         )
