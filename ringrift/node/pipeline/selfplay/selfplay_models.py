@@ -92,14 +92,19 @@ def _filter_proven(state: ClusterState, row: ConfigRow, models: Sequence[Model])
 
 
 def has_matched_champion(state: ClusterState, model: Model) -> bool:
-    """Return whether a model's architecture scored at least even in its latest champion match."""
-    champion = state.configs.rows[model.config].champion
+    """Return whether an architecture scored at least even in its latest test with the champion's.
+
+    Counting only the current champion would idle the GPUs after each small gain of a CPU model.
+    """
+    rows = state.models.rows
+    champion = rows.get(state.configs.rows[model.config].champion or "")
     for other in state.models.newest_first(model.config):
-        outcome = other.matches.get(champion or "")
-        if outcome is None or other.verdict is None or architectures_differ(other, model):
+        if champion is None or other.verdict is None or architectures_differ(other, model):
             continue
-        if sum(outcome.histogram) >= MIN_MATCH_OPENINGS:
-            return _is_at_least_even(outcome)
+        for name, outcome in sorted(other.matches.items()):
+            is_relevant = name in rows and not architectures_differ(rows[name], champion)
+            if is_relevant and sum(outcome.histogram) >= MIN_MATCH_OPENINGS:
+                return _is_at_least_even(outcome) and not other.rolled_back
     return False
 
 

@@ -275,3 +275,14 @@ def test_rollback_of_a_champion_also_takes_its_cpu_title(fast_gpu_track):
     perform(cluster.ledger, SetChampion(config=CONFIG, model=None))
     appoint(cluster)
     assert get_cpu_champion(cluster) == cluster.first
+
+
+@pytest.mark.parametrize(("histogram", "plays"), [((4, 10, 6), True), ((6, 10, 4), False)])
+def test_new_small_champion_does_not_idle_a_gpu_model_that_kept_up(histogram, plays):
+    cluster = Cluster()
+    cluster.add_gpu()
+    models = cluster.train()
+    cluster.reject(models["gpu"], *histogram)
+    cluster.promote(models[""])
+    newest = cluster.train()
+    assert cluster.claim_selfplay("gpu") == newest["gpu" if plays else ""]
