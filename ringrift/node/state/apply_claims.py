@@ -81,10 +81,6 @@ class Claimant:
         if item.kind in EXCLUSIVE_KINDS:
             self.busy.setdefault((item.config, item.kind), set()).add(training_track(item.payload))
 
-    def forget_claim(self, item: Item) -> None:
-        """Record that the node no longer holds an item."""
-        self.busy.get((item.config, item.kind), set()).discard(training_track(item.payload))
-
 
 def build_claimant(
     tables: Tables, member: Member, kinds: tuple[Kind, ...], skip: Collection[tuple[Kind, str]] = ()

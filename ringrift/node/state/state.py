@@ -73,9 +73,8 @@ from ringrift.node.state.snapshot import (
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.tallies import Tally
-from ringrift.node.state.work import Item, Kind, live_item_limit
+from ringrift.node.state.work import Kind, live_item_limit
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
-from ringrift.wire.work_kinds import WORK_KINDS
 
 TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]] = {
     c.NoOp: apply_members.no_op,
@@ -324,15 +323,6 @@ class ClusterState:
                 if len(found) == len(kinds):
                     break
         return tuple(kind for kind in kinds if kind in found)
-
-    def could_claim_instead(self, held: Item, pending: Iterable[Item]) -> bool:
-        """Return whether the node that runs `held` could otherwise claim one of `pending`."""
-        member = None if held.claim is None else self.members.rows.get(held.claim.node)
-        if member is None or not member.is_schedulable:
-            return False
-        claimant = build_claimant(self._tables, member, WORK_KINDS)
-        claimant.forget_claim(held)
-        return any(find_rejection(self._tables, claimant, item) is None for item in pending)
 
     def node_mode(self, node: str) -> Literal["active", "draining", "drained"]:
         """Return a node's mode. A draining node is "drained" once it holds no claims."""

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
-from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_opponent
+from ringrift.node.pipeline.evaluation.matches import find_opponent
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
@@ -36,8 +36,7 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
     if is_likely_winner(state, model):
         return True
     spent = measure_core_time(state, model.config)
-    is_due = rules.evaluation_is_due(spent.match_s, spent.total_s, settings.evaluation_share)
-    return is_due and not _is_rating(state, model.config)
+    return rules.evaluation_is_due(spent.match_s, spent.total_s, settings.evaluation_share)
 
 
 def is_likely_winner(state: ClusterState, model: Model) -> bool:
@@ -60,12 +59,6 @@ def can_afford_rating_match(
     """Return whether a rating match of `cost_s` core-seconds fits into the ratings' budget."""
     spent = measure_core_time(state, config)
     return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
-
-
-def _is_rating(state: ClusterState, config: str) -> bool:
-    """Return whether the only evaluator plays a rating match, which a queued match would cancel."""
-    running = (item for item in state.work.live(config, "evaluation") if item.state == "claimed")
-    return any(map(is_automatic_rating_match, running)) and count_evaluation_nodes(state) == 1
 
 
 class CoreTime(NamedTuple):

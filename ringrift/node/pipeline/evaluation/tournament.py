@@ -1,7 +1,8 @@
 """Queue fixed-length rating matches for champions and the Elo curve, mostly against anchors.
 
-Matches are short and sequential, so that each one is chosen from current ratings and little is lost
-if it is cancelled. They stop when no available pairing would noticeably improve a rating.
+Matches are short and sequential, so that each one is chosen from current ratings. They do not yield
+to waiting work, because a busy cluster always has some, and would then never rate a model. They
+stop when no available pairing would noticeably improve a rating.
 """
 
 import math
@@ -16,15 +17,13 @@ from ringrift.node.pipeline.cluster.costs import place_matches
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.evaluation.budget import (
     can_afford_rating_match,
-    is_automatic_rating_match,
 )
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
-    count_evaluation_nodes,
 )
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.commands import AddWork, CancelWork, Command
+from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import MAX_MATCHES, Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -49,8 +48,6 @@ MIN_VARIANCE_REDUCTION = 10.0**2
 """A pairing is played only if 40 games would reduce a rating's variance by this much, in Elo²."""
 CHAMPION_WEIGHT = 10
 """The value of improving the champion's rating, relative to another model's rating."""
-MAX_WAIT_MS = 5_000
-"""Time that a training job or another match may stay pending before rating matches yield."""
 BACKOFF_MS = {"cancelled": 300_000, "failed": 3_600_000}
 """Pause in a configuration's rating matches after one of them ended without a result."""
 CURVE_STEP = 1.25
@@ -79,32 +76,12 @@ def schedule_rating_matches(
     now_ms: int,
     unreachable: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
-    """Queue at most one rating match, or cancel rating matches that delay other work."""
-    if not state.features.rating_matches:
-        return []
-    active = [
-        item
-        for item in (*state.work.pending(), *state.work.claimed_without_selfplay())
-        if item.kind != "selfplay" and state.configs.is_active(item.config)
-    ]
-    live = [item for item in active if is_automatic_rating_match(item)]
-    waiting = [
-        item for item in active if item.state == "pending" and not is_automatic_rating_match(item)
-    ]
-    if overdue := [item for item in waiting if now_ms - item.queued_at_ms >= MAX_WAIT_MS]:
-        return [
-            CancelWork(item=item.id, by=NAME)
-            for item in live
-            if state.could_claim_instead(item, overdue)
-        ]
-    nodes = count_evaluation_nodes(state)
-    if waiting or len(live) >= nodes or models is None or not settings.rating_precision:
+    """Queue a rating match for the first configuration that is idle and can afford one."""
+    if not state.features.rating_matches or models is None or not settings.rating_precision:
         return []
     ratings = {model.sha256: model.rating for model in models.models}
-    for config in sorted(settings.configs, key=lambda name: _find_last_turn(state, name)):
-        # On the only node, a test would wait for the rating match. See `may_start_match`.
-        is_reserved = nodes == 1 and any(state.work.live(config, "evaluation"))
-        if is_reserved or not state.configs.is_active(config) or _is_busy(state, config, now_ms):
+    for config in settings.configs:
+        if not state.configs.is_active(config) or _is_busy(state, config, now_ms):
             continue
         available = [state.models.rows[sha256] for sha256 in state.available_models(unreachable)]
         frozen = [m for m in available if m.config == config and m.verdict is not None]
@@ -112,12 +89,6 @@ def schedule_rating_matches(
         if planned and (placed := place_matches(state, [planned], unreachable)):
             return placed
     return []
-
-
-def _find_last_turn(state: ClusterState, config: str) -> int:
-    """Return the ID of a configuration's latest automatic rating match, or 0 if it has none."""
-    matches = filter(is_automatic_rating_match, state.work.matching(config, "evaluation"))
-    return max((item.id for item in matches), default=0)
 
 
 def _is_busy(state: ClusterState, config: str, now_ms: int) -> bool:

@@ -33,7 +33,6 @@ from tests.support.node.state.cluster import (
     CONFIG,
     SELFPLAY_DONE,
     Ledger,
-    join_command,
     match,
     sha,
     shard,
@@ -155,65 +154,35 @@ def test_slow_games_shorten_the_match() -> None:
     assert planned.payload.openings == 6
 
 
-@pytest.mark.parametrize("reason", ["disabled", "no budget", "candidate", "paused"])
+@pytest.mark.parametrize("reason", ["disabled", "no budget", "paused"])
 def test_no_rating_match_is_queued(reason: str) -> None:
     ledger = ledger_with_champions()
     changes = {"disabled": {"rating_precision": 0.0}, "no budget": {"evaluation_share": 0.001}}
-    if reason == "candidate":
-        ledger.publish(20)
-        ledger.do(*schedule_evaluations(ledger.state, SETTINGS))
-        ledger.claim()
-    elif reason == "paused":
+    if reason == "paused":
         ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert schedule(ledger, replace(SETTINGS, **changes.get(reason, {}))) == []
 
 
-def test_candidate_waits_for_the_rating_match_of_the_only_evaluator() -> None:
+def test_rating_match_runs_beside_a_test_and_despite_waiting_work() -> None:
     ledger = ledger_with_champions()
-    schedule(ledger)
-    (running,) = ledger.claim().items
     ledger.publish(20)
-    assert schedule_evaluations(ledger.state, SETTINGS) == []
-    ledger.do(c.CancelWork(item=running, by="n"))
-    assert schedule_evaluations(ledger.state, SETTINGS) != []
-
-
-def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> None:
-    ledger = ledger_with_champions()
-    ledger.do(join_command("m"))
-    schedule(ledger)
-    (running,) = ledger.claim().items
-    candidate = ledger.publish(20)
+    ledger.add(training((sha(1),)), needs=Needs(gpu=True))
+    (rating,) = schedule(ledger)
     (test,) = schedule_evaluations(ledger.state, SETTINGS)
-    queued = ledger.do(test)
-    assert isinstance(queued, Queued) and schedule(ledger) == []
-    ledger.clock_offset_ms += tournament.MAX_WAIT_MS
-    assert schedule(ledger) == [c.CancelWork(item=running, by=tournament.NAME)]
-    play(ledger)
-    ledger.do(c.Reject(config=CONFIG, model=candidate, verdict=Verdict("rejected", None, (), "")))
+    ledger.do(test)
+    claimed = [ledger.state.work.rows[ledger.claim().items[0]].payload for _ in range(2)]
+    assert claimed == [test.payload, rating.payload]
+    ledger.clock_offset_ms += 60_000
+    assert schedule(ledger) == []
+
+
+def test_cancelled_rating_match_is_not_repeated_immediately() -> None:
+    ledger = ledger_with_champions()
+    schedule(ledger)
+    ledger.do(c.CancelWork(item=ledger.claim().items[0], by="n"))
     assert schedule(ledger) == []
     ledger.clock_offset_ms += tournament.BACKOFF_MS["cancelled"]
     assert schedule(ledger) != []
-
-
-@pytest.mark.parametrize(
-    ("placement", "yields"),
-    [
-        ({}, True),
-        ({"target": "n"}, True),
-        ({"target": "m"}, False),
-        ({"needs": Needs(gpu=True)}, False),
-    ],
-)
-def test_rating_match_yields_only_to_work_that_its_node_can_claim(placement, yields) -> None:
-    ledger = ledger_with_champions()
-    ledger.do(join_command("m"))
-    schedule(ledger)
-    (running,) = ledger.claim().items
-    ledger.add(training((sha(1),)), **placement)
-    ledger.clock_offset_ms += tournament.MAX_WAIT_MS
-    schedule(ledger)
-    assert ledger.state.work.rows[running].state == ("cancelled" if yields else "claimed")
 
 
 def test_superseded_model_stays_unrated() -> None:
@@ -319,7 +288,7 @@ def test_untested_models_are_rated_at_steps_of_games() -> None:
     assert rated == [1000, 1300, 1700]
 
 
-def test_configurations_take_turns() -> None:
+def test_each_configuration_gets_its_own_rating_match() -> None:
     ledger = ledger_with_champions(4, selfplay_s=1_000_000)
     other = "square8_2p"
     ledger.do(c.SetConfigMode(config=other, mode="active", by="n"))
@@ -331,5 +300,4 @@ def test_configurations_take_turns() -> None:
     turns = []
     for _ in range(4):
         turns += [it.config for it in schedule(ledger, replace(SETTINGS, configs=(CONFIG, other)))]
-        play(ledger)
-    assert turns == [CONFIG, other] * 2
+    assert turns == [CONFIG, other]
