@@ -4,7 +4,12 @@ from collections.abc import Sequence
 
 from ringrift.present import certification, text
 from ringrift.present.model_index import label_matches
-from ringrift.present.models import format_role, format_status, format_value_loss
+from ringrift.present.models import (
+    format_policy_loss,
+    format_role,
+    format_status,
+    format_value_loss,
+)
 from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
 from ringrift.wire.views import (
@@ -80,6 +85,7 @@ def format_model(
     if model.architecture is not None:
         fields.append(("Architecture", text.architecture(model.architecture)))
     if model.training is not None:
+        fields.append(("Policy loss", format_policy_loss(model.training)))
         fields.append(("Value loss", format_value_loss(model.training, model.config)))
     if model.verdict is not None:
         parts = (model.verdict.decision, model.verdict.reason)

@@ -5,7 +5,7 @@ from typing import Final, Protocol
 
 from ringrift.base.config_names import count_players
 from ringrift.base.format import plural
-from ringrift.wire.views import ModelView
+from ringrift.wire.views import ModelView, TrainingView
 
 _STATUS_LABELS: Final = {"generator": "self-play", "retired": "replaced"}
 """Display names for model statuses. In text, only data that the cluster deletes is "retired"."""
@@ -41,6 +41,17 @@ def format_losses(job: Losses) -> str:
     if job.holdout_policy_loss is None or job.holdout_value_loss is None:
         return losses
     return f"{losses}, validation {job.holdout_policy_loss:.3f} and {job.holdout_value_loss:.3f}"
+
+
+def format_policy_loss(job: TrainingView) -> str:
+    """Compare a job's validation policy loss with the entropy of its targets."""
+    loss = job.holdout_policy_loss
+    entropy = job.holdout_target_entropy
+    if loss is None:
+        return "not validated"
+    if entropy is None:
+        return f"{loss:.3f} (target entropy unknown)"
+    return f"{loss:.3f} (target entropy {entropy:.3f} + {loss - entropy:.3f})"
 
 
 def compute_guessing_loss(config: str) -> float:

@@ -376,6 +376,8 @@ class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
         reuse: Samples drawn per new full-search sample.
         state_path: The optimizer state, which the next training job takes as `parent_state`.
         loss_spikes: The number of steps whose loss was far above the running mean.
+        holdout_target_entropy: The entropy of the policy targets in validation, which is the
+            lowest possible validation policy loss.
     """
 
     path: str
@@ -396,6 +398,7 @@ class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
     state_sha256: Sha256 | None = None
     state_bytes: int | None = None
     loss_spikes: int = 0
+    holdout_target_entropy: float | None = None
 
 
 class TransferDone(msgspec.Struct, frozen=True, tag="transfer", tag_field="of"):

@@ -27,6 +27,7 @@ from ringrift.node.state.work import (
     TrainingWork,
     TransferOutcome,
     TransferWork,
+    training_track,
 )
 from ringrift.wire.events import EvaluationSubmitted
 from ringrift.wire.panels import TaskResult
@@ -177,7 +178,7 @@ def _publish_model(
         maker=item.claim.node,
         games_seen=work.games_seen,
         rows_seen=work.rows_seen,
-        training=replace(outcome, track=work.track or UNSET),
+        training=outcome.with_track(training_track(work)),
     )
     return _complete_with_model(tables, item, model)
 

@@ -84,6 +84,7 @@ class Features:
     indexed_openings = Feature(f.INDEXED_OPENINGS)
 
     # Format 17, not released yet.
+    target_entropy = Feature(f.TARGET_ENTROPY)
     titles = Feature(f.TITLES)
     undecided_openings = Feature(f.UNDECIDED_OPENINGS)
     lookahead_version_2 = Feature(f.LOOKAHEAD_VERSION_2)

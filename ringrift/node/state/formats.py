@@ -174,6 +174,9 @@ CONCURRENT_MATCHES = 17
 CHECKPOINT_AUTHORS = 17
 """A failed known-answer check also withdraws the training checkpoints that the node published."""
 
+TARGET_ENTROPY = 17
+"""Training results include the entropy of the policy targets."""
+
 NEWEST = 17
 """The newest format that this version supports."""
 
@@ -283,6 +286,7 @@ SINCE: dict[str, int] = {
     "cpu_histories": TITLES,
     "RollBack.title": TITLES,
     "RollBack.restored": TITLES,
+    "TrainingOutcome.holdout_target_entropy": TARGET_ENTROPY,
     "ShardFacts.cost_ms": SHARD_COSTS,
     "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
 }

@@ -168,6 +168,7 @@ def check_training_metrics(outcome: TrainingOutcome) -> list[Violation]:
         _check_range("policy_loss", outcome.policy_loss, 0, MAX_LOSS),
         _check_range("value_loss", outcome.value_loss, 0, MAX_LOSS),
         _check_range("holdout_policy_loss", outcome.holdout_policy_loss or 0, 0, MAX_LOSS),
+        _check_range("holdout_target_entropy", outcome.holdout_target_entropy or 0, 0, MAX_LOSS),
         _check_range("holdout_value_loss", outcome.holdout_value_loss or 0, 0, MAX_LOSS),
         _check_duration(outcome.seconds, MAX_JOB_S),
     )

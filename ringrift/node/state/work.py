@@ -328,7 +328,8 @@ class TrainingOutcome(
 
     `state` is the hash of the optimizer state. `architecture` is the description produced by
     `train.base.header` (format 6). `loss_spikes` counts the steps with an anomalous loss (format
-    12). The state machine copies `track` from the work item (format 13).
+    12). The state machine copies `track` from the work item (format 13). It is None only as padding
+    before `holdout_target_entropy` (format 17).
     """
 
     model: Sha256
@@ -347,7 +348,18 @@ class TrainingOutcome(
     state: Sha256 | None = None
     architecture: ArchitectureName | UnsetType | None = UNSET
     loss_spikes: Count | UnsetType = UNSET
-    track: Track | UnsetType = UNSET
+    track: Track | UnsetType | None = UNSET
+    holdout_target_entropy: float | UnsetType | None = UNSET
+
+    def __post_init__(self) -> None:
+        # Nodes of format 16 cannot decode the padding, so all others must refuse it too.
+        if self.track is None and self.holdout_target_entropy is UNSET:
+            raise ValueError("track must be a string")
+
+    def with_track(self, track: str) -> "TrainingOutcome":
+        """Return the outcome for a track. The main track is omitted unless a field follows it."""
+        padding = UNSET if self.holdout_target_entropy is UNSET else None
+        return replace(self, track=track or padding)
 
     @staticmethod
     def from_result(done: TrainingDone) -> "TrainingOutcome":

@@ -90,6 +90,12 @@ def _policy_loss(logits: Tensor, batch: Batch) -> Tensor:
     return -(target.weight * (target.policy * log_policy).sum(1)).sum()
 
 
+def sum_target_entropy(batch: Batch) -> float:
+    """Return the summed policy loss of a model that predicts every target exactly."""
+    target = batch.policy
+    return max(0.0, -float(target.weight @ torch.xlogy(target.policy, target.policy).sum(1)))
+
+
 def _value_loss(logits: Tensor, batch: Batch) -> Tensor:
     return -(batch.wins * functional.log_softmax(logits, 1)).sum()
 

@@ -55,6 +55,7 @@ from ringrift.train.training.learner import (
     Precision,
     StepLosses,
     choose_average_half_life,
+    sum_target_entropy,
 )
 from ringrift.train.training.validation import ModelCheckError, check_model
 from ringrift.train.training.value_targets import choose_value_recipe
@@ -139,7 +140,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         np.array(window.validation_samples[-_MAX_VALIDATION_SAMPLES:], np.int64)
     )
     batch_size = max(1, job.batch_size // around.team.size // run.micro_batches)
-    holdout = compute_validation_losses(learner, BatchBuilder(validation), rows, batch_size)
+    *holdout, entropy = _validate(learner, BatchBuilder(validation), rows, batch_size)
     candidate, state = _publish(job, learner, _format_search_budget(window.summarize_searches()))
     return TrainingDone(
         path=str(candidate.path),
@@ -163,6 +164,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         state_sha256=state.sha256,
         state_bytes=state.bytes,
         loss_spikes=run.loss_spikes,
+        holdout_target_entropy=entropy,
     )
 
 
@@ -174,10 +176,18 @@ def compute_validation_losses(
     The loss is None for a head that has no targets. The value head is compared with the games'
     outcomes, because a model can predict its own search values without predicting the winner.
     """
-    total = np.zeros((2, len(TERMS)))
+    return _validate(learner, batches, rows, batch_size)[:-1]
+
+
+def _validate(
+    learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
+) -> tuple[float | None, ...]:
+    """Return each head's loss, followed by the entropy of the policy targets."""
+    total = np.zeros((2, len(TERMS) + 1))
     for start in range(0, len(rows), batch_size):
         part = batches.build(rows[start : start + batch_size], root_share=0.0)
-        total += learner.validate(part.to(learner.team.device))
+        total[:, :-1] += learner.validate(part.to(learner.team.device))
+        total[:, -1] += sum_target_entropy(part), len(part.policy.rows)
     return tuple(losses / count if count else None for losses, count in total.T.tolist())
 
 

@@ -6,7 +6,12 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import certification, text
 from ringrift.present.model_index import ModelIndex
-from ringrift.present.models import format_role, format_status, format_value_loss
+from ringrift.present.models import (
+    format_policy_loss,
+    format_role,
+    format_status,
+    format_value_loss,
+)
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -166,6 +171,7 @@ def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
                     validation,
                 ),
             ],
+            [dim("policy"), format_policy_loss(stats)],
             [dim("value"), format_value_loss(stats, model.config)],
         ]
     )

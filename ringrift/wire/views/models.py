@@ -178,6 +178,8 @@ class TrainingView(View, frozen=True):
         holdout_value_loss: The validation value loss, against the games' outcomes.
         seconds: The job's duration.
         architecture: The network architecture.
+        holdout_target_entropy: The entropy of the policy targets in validation, which is the
+            lowest possible validation policy loss.
     """
 
     rows: int
@@ -190,6 +192,7 @@ class TrainingView(View, frozen=True):
     holdout_value_loss: float | None
     seconds: float
     architecture: str | None = None
+    holdout_target_entropy: float | None = None
 
 
 class SeedView(View, frozen=True):

@@ -824,6 +824,11 @@ def cpu_title_history(log: Transcript) -> None:
 
 
 @since(17)
+def target_entropy(log: Transcript) -> None:
+    log.publish(5, architecture=None, loss_spikes=0, track=None, holdout_target_entropy=1.25)
+
+
+@since(17)
 def equal_time(log: Transcript) -> None:
     publish(log, A)
     log.do(promote(A, against=None))

@@ -133,6 +133,8 @@ def test_losses_decrease_across_jobs(job: MakeJob):
     assert second.value_loss < 0.6 < np.log(2)
     assert second.holdout_policy_loss is not None and first.holdout_policy_loss is not None
     assert second.holdout_policy_loss < first.holdout_policy_loss
+    assert 0 < second.holdout_target_entropy < second.holdout_policy_loss
+    assert second.holdout_target_entropy == pytest.approx(first.holdout_target_entropy)
     assert reports[0].unit == EXPORT_UNIT, "nodes identify the training stage by this unit"
     assert reports[-1].done == reports[-1].total == first.rows_drawn
     assert reports[-1].figures["value_loss"] > 0

@@ -4,6 +4,8 @@ import hashlib
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from ringrift.engine.config import Config
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.state.shards import ShardFacts
@@ -149,6 +151,8 @@ class Jobs:
             architecture=architecture,
             loss_spikes=0,
         )
+        if self._cluster.state.features.target_entropy:
+            outcome = replace(outcome, track=None, holdout_target_entropy=1.6)
         return self._cluster.omit_newer_fields(outcome)
 
     def transfer(self, work: TransferWork) -> TransferOutcome:

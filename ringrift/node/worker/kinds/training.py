@@ -107,7 +107,10 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         architecture = read_architecture(context.out_dir / f"{outcome.model}.safetensors")
         if not context.features.job_statistics:
             return replace(outcome, architecture=architecture or UNSET)
-        return replace(outcome, architecture=architecture, loss_spikes=result.loss_spikes)
+        outcome = replace(outcome, architecture=architecture, loss_spikes=result.loss_spikes)
+        if not context.features.target_entropy:
+            return outcome
+        return replace(outcome, track=None, holdout_target_entropy=result.holdout_target_entropy)
 
     def list_outputs(self, result: TrainingDone) -> Sequence[OutputFile]:
         files = [OutputFile(result.path, result.sha256, result.bytes)]

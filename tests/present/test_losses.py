@@ -1,4 +1,4 @@
-"""The value loss is shown beside the loss of guessing."""
+"""Losses are shown beside the loss of guessing, or the entropy of their targets."""
 
 import pytest
 from msgspec.structs import replace
@@ -7,17 +7,20 @@ from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_re
 from ringrift.node.state.formats import NEWEST
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.model_report import format_model
-from ringrift.present.models import format_value_loss
+from ringrift.present.models import format_policy_loss, format_value_loss
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.tui.panels.curves import draw_loss_panel
 from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.node.state.consumers import reload
 
 
 @pytest.fixture
 def view():
     ledger = Ledger.bootstrap(NEWEST)
-    ledger.publish(6, parent=ledger.publish(5))
-    return build_models_view(snapshot_registry(ledger.state, {}), 0)
+    padding = {"architecture": None, "loss_spikes": 0, "track": None}
+    losses = {"holdout_policy_loss": 2.0, "holdout_target_entropy": 1.25}
+    ledger.publish(6, parent=ledger.publish(5), **padding, **losses)
+    return build_models_view(snapshot_registry(reload(ledger.state), {}), 0)
 
 
 @pytest.mark.parametrize(
@@ -43,3 +46,15 @@ def test_model_report_includes_the_loss_of_guessing(view):
 def test_value_chart_includes_the_loss_of_guessing(view, width):
     title, *_ = draw_loss_panel(ModelIndex(view), CONFIG, "value", width, 10)
     assert "guess 0.69" in "".join(span.text for span in title)
+
+
+@pytest.mark.parametrize("width", [39, 50, 58, 100])
+def test_policy_chart_includes_the_target_entropy(view, width):
+    title, *_ = draw_loss_panel(ModelIndex(view), CONFIG, "policy", width, 10)
+    assert "entropy 1.25" in "".join(span.text for span in title)
+
+
+def test_policy_loss_is_split_if_the_entropy_is_known(view):
+    old, new = (replace(model.training, holdout_policy_loss=2.0) for model in view.models)
+    assert "unknown" in format_policy_loss(old)
+    assert "1.250 + 0.750" in format_policy_loss(new)
