@@ -19,6 +19,11 @@ def get_model_path(config: str) -> Path:
     return DIRECTORY / f"{config}.safetensors"
 
 
+def get_baseline_name(sha256: str) -> str:
+    """Return the name under which a built-in model plays without being in the cluster."""
+    return f"{NAME}-{sha256[:12]}"
+
+
 def explain_missing_import(config: str) -> str:
     """Return the error for an operation that needs the built-in model to be in the cluster."""
     return (

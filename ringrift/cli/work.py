@@ -231,6 +231,7 @@ def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> lis
 
 def _resolve_opponent(target: Target, value: str, config: str) -> str:
     """Return a baseline name or model hash prefix, or exit."""
+    from ringrift import builtin
     from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
     from ringrift.engine.baselines import BASELINES
     from ringrift.registry import is_model_reference
@@ -238,6 +239,8 @@ def _resolve_opponent(target: Target, value: str, config: str) -> str:
     baselines = (*BASELINES, *ANCHOR_SIMULATIONS)
     if value in baselines:
         return value
+    if value in (builtin.NAME, f"{config}:{builtin.NAME}"):
+        return builtin.NAME
     if not is_model_reference(value):
         raise UserError(
             f"Invalid opponent {value!r}: expected a model ({MODEL_HELP}), or one of "

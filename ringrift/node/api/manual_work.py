@@ -4,8 +4,14 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from ringrift import builtin
 from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
-from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
+from ringrift.node.api.references import (
+    read_builtin_model,
+    resolve_config,
+    resolve_member,
+    resolve_model,
+)
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.costs import size_match
 from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples
@@ -76,6 +82,16 @@ def _resolve_capable_node(state: ClusterState, given: str, work: AddWork) -> str
     return row.id
 
 
+def _resolve_opponent(state: ClusterState, config: str, name: str) -> str:
+    if name == builtin.NAME and state.features.builtin_opponent:
+        sha256 = read_builtin_model(config).sha256
+        # An import would make it a candidate, which could replace the run that is being measured.
+        if sha256 not in state.available_models(frozenset()):
+            return builtin.get_baseline_name(sha256)
+    # Only job processes know which baselines exist.
+    return name if "-" in name else resolve_model(state, config, name)
+
+
 def _build_evaluation(
     state: ClusterState, request: AddEvaluation, settings: PipelineSettings
 ) -> AddWork:
@@ -84,9 +100,7 @@ def _build_evaluation(
     if model is None:
         raise RequestError(409, f"{config} has no champion yet; choose a model with --model")
     candidate = resolve_model(state, config, model)
-    # Only job processes know which baselines exist.
-    is_baseline = "-" in request.opponent
-    opponent = request.opponent if is_baseline else resolve_model(state, config, request.opponent)
+    opponent = _resolve_opponent(state, config, request.opponent)
     if opponent in ANCHOR_SIMULATIONS and not state.features.rating_anchors:
         missing = state.features.describe_missing(Features.rating_anchors)
         raise RequestError(403, f"{opponent} needs {missing}")

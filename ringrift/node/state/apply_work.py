@@ -130,7 +130,9 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
     for other in tables.work.live(row.config, row.kind):
         if other.retry_of == row.id:
             return Effect(Refused.of("item_already_retried", item=row.id, retry=other.id))
-    if checks_reports(tables) and (violation := reports.check_payload(row.payload)):
+    if checks_reports(tables) and (
+        violation := reports.check_payload(row.payload, tables.parameters.current.format)
+    ):
         return Effect(violation.refusal)
     payload = _redirect_frozen_match(tables, row.payload)
     refused = _validate_payload(tables, row.config, payload)

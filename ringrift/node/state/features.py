@@ -85,6 +85,7 @@ class Features:
 
     # Format 17, not released yet.
     target_entropy = Feature(f.TARGET_ENTROPY)
+    builtin_opponent = Feature(f.BUILTIN_OPPONENT)
     titles = Feature(f.TITLES)
     undecided_openings = Feature(f.UNDECIDED_OPENINGS)
     lookahead_version_2 = Feature(f.LOOKAHEAD_VERSION_2)

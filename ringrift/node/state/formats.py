@@ -177,6 +177,9 @@ CHECKPOINT_AUTHORS = 17
 TARGET_ENTROPY = 17
 """Training results include the entropy of the policy targets."""
 
+BUILTIN_OPPONENT = 17
+"""Every node can play a match against its built-in model, without an import."""
+
 NEWEST = 17
 """The newest format that this version supports."""
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, reports
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import CHECKED_REPORTS
 from ringrift.node.state.messages import Message
 from ringrift.node.state.reports import Violation
 from ringrift.node.state.results import Done, Effect
@@ -159,7 +160,7 @@ def _check_item(item: Item) -> Violation | None:
         return reports.check_outcome(item, item.outcome)
     if isinstance(item.payload, EvaluationWork):
         return reports.check_opening_range(item.payload)
-    return reports.check_payload(item.payload) if item.live else None
+    return reports.check_payload(item.payload, CHECKED_REPORTS) if item.live else None
 
 
 def _close_sessions(tables: Tables) -> list[_Finding]:

@@ -5,6 +5,7 @@ exclude only values that no job can produce. They decide what `apply` does, so c
 a new state format.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple, cast
 
@@ -14,6 +15,7 @@ from msgspec import UNSET
 from ringrift.base.config_names import count_players
 from ringrift.engine.config import BOARDS
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import BUILTIN_OPPONENT
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Refused
@@ -61,6 +63,7 @@ MAX_GFLOPS: Final = 10**9
 BASELINES: Final = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
 ANCHORS: Final = ("anchor-2", "anchor-8", "anchor-32", "anchor-128")
 """Further baselines, which only evaluation matches use."""
+_BUILTIN_BASELINE: Final = re.compile("builtin-[0-9a-f]{12}")
 
 _ROUNDING: Final = 1 + 1e-9
 """Allows for the rounding error of a ratio that a job computed."""
@@ -118,11 +121,11 @@ def check_shard(facts: ShardFacts, work: Payload | None = None) -> Violation | N
     return _check_names("shard", facts) or _first(_check_shard(facts, max_games))
 
 
-def check_request(command: c.Command) -> Violation | None:
+def check_request(command: c.Command, state_format: int) -> Violation | None:
     """Return the first impossible value in a command that does not report on a work item."""
     match command:
         case c.AddWork(by=str()):
-            return _check_names("command", command) or check_payload(command.payload)
+            return _check_names("command", command) or check_payload(command.payload, state_format)
         case c.ImportNetwork():
             return check_file_size(command.bytes) or _check_names("command", command)
         case c.JoinMember():
@@ -133,9 +136,9 @@ def check_request(command: c.Command) -> Violation | None:
             return None
 
 
-def check_payload(payload: Payload) -> Violation | None:
+def check_payload(payload: Payload, state_format: int) -> Violation | None:
     """Return the first value in a payload with which no job can run."""
-    return _first(_check_payload(payload)) or _check_names("payload", payload)
+    return _first(_check_payload(payload, state_format)) or _check_names("payload", payload)
 
 
 def check_coverage(work: TrainingWork, totals: Totals) -> Violation | None:
@@ -245,7 +248,7 @@ def _check_totals(config: str, totals: Totals) -> _Checks:
     yield _check_range("steps", totals.steps, 0, min(cells * MAX_STEPS_PER_CELL, max_bytes))
 
 
-def _check_payload(payload: Payload) -> _Checks:
+def _check_payload(payload: Payload, state_format: int) -> _Checks:
     match payload:
         case SelfplayWork(options=options):
             yield _check_positive("full_fraction", payload.full_fraction, 1)
@@ -258,7 +261,8 @@ def _check_payload(payload: Payload) -> _Checks:
             for _, elo in payload.source_elos or ():
                 yield _check_range("source_elos", elo, -MAX_ELO, MAX_ELO)
         case EvaluationWork() if payload.opponent not in ANCHORS:
-            yield _check_opponent(payload.opponent)
+            if state_format < BUILTIN_OPPONENT or not _BUILTIN_BASELINE.fullmatch(payload.opponent):
+                yield _check_opponent(payload.opponent)
         case _:
             pass
 

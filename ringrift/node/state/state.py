@@ -254,7 +254,7 @@ class ClusterState:
         if self.full and isinstance(command, _GROWTH_COMMANDS):
             return Refused.of("state_full", size=self.size_bytes, limit=MAX_STATE_BYTES)
         if self.parameters.current.format >= CHECKED_REPORTS and (
-            violation := check_request(command)
+            violation := check_request(command, self.parameters.current.format)
         ):
             return violation.refusal
         return None

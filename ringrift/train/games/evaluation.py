@@ -5,10 +5,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from ringrift import builtin
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
+from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.games.match import Match, merge_matches, play_games, play_match
 from ringrift.train.games.openings import (
     Opening,
@@ -101,10 +103,11 @@ class _Arena:
         self._model_players: list[NetworkPlayer] = []
         self._concurrent_games = _SERVER_CONCURRENCY
         candidate = self._create_player(job.candidate, job.simulations)
+        named = _resolve_opponent(job)
         opponent = (
-            baseline(job.opponent, self.tables)
-            if isinstance(job.opponent, str)
-            else self._create_player(job.opponent, job.opponent_simulations or job.simulations)
+            baseline(named, self.tables)
+            if isinstance(named, str)
+            else self._create_player(named, job.opponent_simulations or job.simulations)
         )
         self._lone: Player = opponent if job.reverse else candidate
         self._others: Player = candidate if job.reverse else opponent
@@ -199,6 +202,19 @@ class _Arena:
         player = match_player(self.tables, evaluator, simulations, slots=slots)
         self._model_players.append(player)
         return player
+
+
+def _resolve_opponent(job: EvaluationJob) -> Weights | str:
+    """Return the job's opponent, with a built-in model's name replaced by its file."""
+    if not isinstance(job.opponent, str) or not job.opponent.startswith(f"{builtin.NAME}-"):
+        return job.opponent
+    file = inspect_model_file(builtin.get_model_path(job.config))
+    if (name := builtin.get_baseline_name(file.sha256)) != job.opponent:
+        raise ValueError(
+            f"This node's built-in model is {name}, not {job.opponent}. Install the same release "
+            "on every node."
+        )
+    return Weights(file.sha256, str(file.path))
 
 
 def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
-from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
@@ -125,14 +124,16 @@ def test_only_promotion_imports_it_into_an_existing_cluster():
     trained = ledger.publish(1)
     perform(ledger, SetChampion(config=CONFIG, model=trained))
     match = AddEvaluation(config=CONFIG, opponent="builtin", model=trained)
-    with pytest.raises(RequestError) as refusal:
-        perform(ledger, match)
-    assert refusal.value.status == 404
+    perform(ledger, match)
+    assert list(ledger.state.models.rows) == [trained]
     perform(ledger, SetChampion(config=CONFIG, model="builtin"))
     packaged = read_builtin_model(CONFIG).sha256
     assert ledger.state.configs.rows[CONFIG].champion == packaged
     perform(ledger, match)
-    assert [item.payload.opponent for item in ledger.state.work.pending()] == [packaged]
+    assert [item.payload.opponent for item in ledger.state.work.pending()] == [
+        builtin.get_baseline_name(packaged),
+        packaged,
+    ]
 
 
 @pytest.mark.extended

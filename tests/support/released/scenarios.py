@@ -828,6 +828,16 @@ def target_entropy(log: Transcript) -> None:
     log.publish(5, architecture=None, loss_spikes=0, track=None, holdout_target_entropy=1.25)
 
 
+@since(16)
+def builtin_opponent(log: Transcript) -> None:
+    publish(log, A)
+    for name in ("builtin-0123456789ab", "builtin-x"):
+        work = EvaluationWork(A, name, 20, 32, first_opening=0, rating="manual")
+        log.do(
+            c.AddWork(config=CONFIG, payload=work, priority=1, max_attempts=1, timeout_s=60, by="n")
+        )
+
+
 @since(17)
 def equal_time(log: Transcript) -> None:
     publish(log, A)

@@ -13,6 +13,7 @@ from benchmarks.experiments.ratings import (
     rate_after,
 )
 from ringrift.node.api.manual_work import build_manual_work
+from ringrift.node.api.references import read_builtin_model
 from ringrift.node.pipeline.evaluation import tournament
 from ringrift.node.pipeline.evaluation.budget import may_start_match, measure_core_time
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
@@ -23,10 +24,12 @@ from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, Refused
 from ringrift.node.state.work import EvaluationWork, Needs
+from ringrift.train.base.context import JobContext
+from ringrift.train.games.evaluation import run_evaluation
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
-from ringrift.wire.job import GameStats, ShardQuality
+from ringrift.wire.job import EvaluationJob, GameStats, ShardQuality, Weights
 from ringrift.wire.views import ModelView
 from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.state.cluster import (
@@ -301,3 +304,32 @@ def test_each_configuration_gets_its_own_rating_match() -> None:
     for _ in range(4):
         turns += [it.config for it in schedule(ledger, replace(SETTINGS, configs=(CONFIG, other)))]
     assert turns == [CONFIG, other]
+
+
+@pytest.mark.extended
+def test_builtin_opponent_needs_no_import() -> None:
+    ledger = ledger_with_champions()
+    request = AddEvaluation(config=CONFIG, opponent="builtin")
+    command = build_manual_work(ledger.state, request, SETTINGS, frozenset(), "n")
+    assert isinstance(ledger.do(command), Queued)
+    file = read_builtin_model(CONFIG)
+    assert file.sha256 not in ledger.state.models.rows
+    weights = Weights(file.sha256, str(file.path))
+    context = JobContext(lambda: 0.0, lambda _: None, lambda: False)
+
+    def play_against(opponent):
+        job = EvaluationJob(
+            config=CONFIG,
+            run_id="1" * 32,
+            candidate=weights,
+            opponent=opponent,
+            openings=2,
+            simulations=4,
+        )
+        return run_evaluation(job, context).result
+
+    result = play_against(command.payload.opponent)
+    assert result.opponent == command.payload.opponent
+    assert result.finals == play_against(weights).finals
+    with pytest.raises(ValueError, match="same release"):
+        play_against("builtin-000000000000")
