@@ -48,14 +48,14 @@ class CurveRun(Run):
             pass
 
 
-def measure(strength: Callable[[float], float], seeds: int) -> str:
+def measure(strength: Callable[[float], float], seeds: range) -> str:
     verdicts = Counter[str]()
     final = Counter[str]()
     covered: list[bool] = []
     covered_raw: list[bool] = []
     improved = 0
     alarms = 0
-    for seed in range(seeds):
+    for seed in seeds:
         run = CurveRun(strength, seed)
         seen: list[str] = []
         for _ in range(MODELS):
@@ -84,7 +84,9 @@ def measure(strength: Callable[[float], float], seeds: int) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--seeds", type=int, default=30, help="runs of each scenario")
-    seeds = parser.parse_args().seeds
+    parser.add_argument("--first", type=int, default=0, help="the first seed")
+    options = parser.parse_args()
+    seeds = range(options.first, options.first + options.seeds)
     for name, strength in STRENGTHS.items():
         print(f"{name}: {measure(strength, seeds)}", flush=True)
 

@@ -2,6 +2,7 @@
 
 import csv
 from functools import cache
+from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -9,11 +10,13 @@ from msgspec.structs import replace
 from benchmarks.experiments.curves import CurveRun
 from ringrift.node.health.learning_verdict import classify_trend
 from ringrift.node.pipeline.models import ratings
+from ringrift.node.pipeline.training import retirement
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.wire.views import GainView, TrendView
 from ringrift.wire.views.curves import build_curve
+from tests.support.node.state.consumers import reload
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.rated_cluster import RatedCluster
 from tests.support.tui.synthetic_cluster import SyntheticCluster
@@ -115,3 +118,36 @@ def test_imported_builtin_model_replaces_the_packaged_rating():
     trend = view.trends["hex8_2p"]
     assert trend.builtin == view.models[0].rating
     assert trend.over_builtin.elo > trend.over_builtin.margin
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("gain", [0, pytest.param(150, marks=pytest.mark.slow)])
+def test_curve_stays_whole_after_pruning_and_a_restart(monkeypatch, gain):
+    monkeypatch.setattr(retirement, "MAX_KEPT_MODELS", 64)
+    run = CurveRun(lambda doublings: 1500 + gain * doublings, seed=1)
+    for _ in range(240):
+        run.advance()
+        for command in retirement.retire(run.state, run.settings, 0, 0):
+            run.ledger.do(command)
+    assert len(run.state.models.rows) < 80
+    view = ratings.build_models_view(ratings.snapshot_registry(reload(run.state), {}), 0)
+    curve = build_curve(view)
+    generations = [0, *(point.generation for point in curve), 240]
+    assert max(after - before for before, after in pairwise(generations)) <= 60
+    assert sum(it.low <= run.elos[it.sha256] <= it.high for it in curve) >= 0.8 * len(curve)
+
+
+def test_gpu_track_and_cpu_champion_have_their_own_lines():
+    cluster = RatedCluster(simulate(150))
+    view = cluster.models()
+    small = [model for model in view.models if model.was_champion][1]
+    models = tuple(
+        replace(
+            it, cpu_champion=it is small, track="gpu" if it.generation > small.generation else ""
+        )
+        for it in view.models
+    )
+    assert "╌ CPU champion" not in PureDashboard(cluster, "models", (160, 50)).text
+    cluster._models = replace(view, models=models)
+    screen = PureDashboard(cluster, "models", (160, 50)).text
+    assert all(label in screen for label in ("─ main", "─ gpu", "╌ CPU champion"))

@@ -26,6 +26,7 @@ from ringrift.node.state.commands import (
     RetireShards,
     ScheduleRetirement,
 )
+from ringrift.node.state.models import Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
@@ -142,9 +143,9 @@ def _retire_shards(
 
 
 def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
-    """Select every other model in the older half for removal, which preserves the Elo curve.
+    """Select older models for removal, and leave an evenly spaced Elo curve.
 
-    Former champions are included only if they alone exceed half of the configuration's quota.
+    Half of a configuration's quota is for the newest models, and most of the rest for champions.
     Transferred models are kept, because they record where their descendants came from. So are
     their sources, with which `seeding` compares newer champions.
     """
@@ -161,9 +162,9 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
         if model.verdict is not None and model.transferred_from is None
     ]
     champions = [model for model in older if model.promoted]
-    surplus = [model for model in older if not model.promoted][1::2]
-    if len(champions) >= share // 2:
-        surplus += champions[1::2]
+    rated = [model for model in older if model.matches and not model.promoted]
+    surplus = [model for model in older if not model.matches and not model.promoted][1::2]
+    surplus += _select_densest(champions, 3 * share // 8) + _select_densest(rated, share // 8)
     # A track that is waiting for a GPU continues from its newest model.
     newest = {model.track: model.sha256 for model in models}.values()
     sources = {
@@ -174,3 +175,16 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     }
     kept = {*newest, *sources}
     return [model.sha256 for model in surplus if model.sha256 not in kept]
+
+
+def _select_densest(models: list[Model], limit: int) -> list[Model]:
+    """Select the models beyond `limit` whose removal leaves the smallest gaps.
+
+    Removing every second model would halve the oldest part again each time, until none is left.
+    """
+    gaps = {at: models[at + 1].at_ms - models[at - 1].at_ms for at in range(1, len(models) - 1)}
+    chosen: set[int] = set()
+    for at in sorted(gaps, key=gaps.__getitem__)[: max(0, len(models) - limit)]:
+        if chosen.isdisjoint((at - 1, at + 1)):
+            chosen.add(at)
+    return [models[at] for at in sorted(chosen)]
