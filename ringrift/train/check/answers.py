@@ -1,7 +1,7 @@
 """Read the stored answers, and compare a stage's answers with them.
 
 `python -m tools.record_known_answers` records them. They rest on the rating anchor model, which
-never changes.
+never changes. Only one case also plays a built-in model.
 """
 
 from collections.abc import Sequence
@@ -12,7 +12,6 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from ringrift.builtin import DIRECTORY
-from ringrift.wire.check import Stage
 from ringrift.wire.decoding import json_decoder
 
 ANSWERS_PATH: Final = DIRECTORY / "anchors" / "known_answers.json"
@@ -30,7 +29,8 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
         digest: The part of the result that must be identical.
         values: The part that may differ by rounding.
         tolerance: The largest relative error of `values`.
-        is_game: Whether it is the outcome of a searched game, which rounding may change.
+        is_game: Whether it is a searched game that rounding may change. The games of `cases.py`
+            are not, because their seeds are chosen to avoid close decisions.
     """
 
     name: str
@@ -40,9 +40,16 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
     is_game: bool = False
 
 
-def read_answers() -> dict[Stage, list[Answer]]:
-    """Return each stage's stored answers."""
-    return json_decoder(dict[Stage, list[Answer]]).decode(ANSWERS_PATH.read_bytes())
+class Recording(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The stored answers of a stage or case, and the seed of the case's jobs."""
+
+    answers: list[Answer]
+    seed: int = 0
+
+
+def read_answers() -> dict[str, Recording]:
+    """Return the stored answers, by the name of their stage or case."""
+    return json_decoder(dict[str, Recording]).decode(ANSWERS_PATH.read_bytes())
 
 
 def compare_answers(actual: Sequence[Answer], stored: Sequence[Answer]) -> None:
@@ -77,7 +84,10 @@ def _find_difference(actual: Answer | None, expected: Answer) -> str | None:
         return f"{expected.name} is missing"
     if actual.digest != expected.digest or len(actual.values) != len(expected.values):
         return f"{expected.name} differs from the stored answer"
-    error = measure_error(actual.values, expected.values) if expected.values else 0.0
+    if any(expected.values):
+        error = measure_error(actual.values, expected.values)
+    else:  # Zero has no relative error.
+        error = float(np.linalg.norm(actual.values))
     if error <= expected.tolerance:  # False for NaN.
         return None
     return (

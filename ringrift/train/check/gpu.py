@@ -123,7 +123,7 @@ def _check_server() -> None:
     _, anchor = load_weights(ladder.MODEL_PATH, config, ladder.MODEL_SHA256)
     outputs = describe_outputs(Evaluator(anchor, "float32", "cuda", graphs=False), config.name)
     limit = _MAX_OUTPUT_ERROR["float32"]
-    stored = [replace(answer, tolerance=limit) for answer in read_answers()["network"]]
+    stored = [replace(answer, tolerance=limit) for answer in read_answers()["network"].answers]
     compare_answers(list(outputs), stored)
 
     network = _build_preset(config)

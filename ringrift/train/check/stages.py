@@ -1,6 +1,7 @@
 """Run the stages of a `CheckJob`, and report one `StageResult` for each."""
 
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -11,6 +12,7 @@ from ringrift.train.base.cuda import enable_tf32, is_out_of_memory
 from ringrift.train.base.gpus import is_gpu_full
 from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
+from ringrift.train.check.cases import list_cases
 from ringrift.train.check.hex_speed import time_hex_convolutions
 from ringrift.train.check.workloads import RunJob, Workloads
 from ringrift.wire.check import STORED_STAGES, Cause, Stage, StageResult
@@ -24,14 +26,20 @@ def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
         if context.stopping():
             return Finished(result=None, partial=True)
         context.emit(Progress(done, len(job.stages), "stages", None))
-        result = run_stage(stage, run_job, bfloat16="bfloat16" in job.stages)
+        result = run_stage(stage, run_job, bfloat16="bfloat16" in job.stages, report=context.emit)
         context.emit(result)
         if result.error:
             break
     return Finished(result=None)
 
 
-def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> StageResult:
+def run_stage(
+    stage: Stage,
+    run_job: RunJob,
+    *,
+    bfloat16: bool = False,
+    report: Callable[[Progress], None] = lambda _: None,
+) -> StageResult:
     """Run one stage. `bfloat16` is whether the `speed` stage may use that precision."""
     enable_tf32()
     try:
@@ -39,10 +47,12 @@ def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> Stage
             return StageResult(stage, flops=gpu.measure_flops(bfloat16=bfloat16))
         if stage == "hex_speed":
             return StageResult(stage, seconds=time_hex_convolutions())
-        if stage in STORED_STAGES:
+        if stage == "variants":
+            _check_cases(run_job, report)
+        elif stage in STORED_STAGES:
             with TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory:
                 answers = Workloads(run_job, Path(directory)).compute(stage)
-            compare_answers(answers, read_answers()[stage])
+            compare_answers(answers, read_answers()[stage].answers)
         else:
             gpu.CHECKS[stage]()
     except Exception as error:  # noqa: BLE001  # any failure is the stage's result
@@ -52,6 +62,24 @@ def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> Stage
             message = f"{type(error).__name__}: {message}"
         return StageResult(stage, message, cause=_classify(error))
     return StageResult(stage)
+
+
+def _check_cases(run_job: RunJob, report: Callable[[Progress], None]) -> None:
+    """Run every case, so that an accepted mismatch cannot hide a crash in a later case."""
+    recordings = read_answers()
+    cases = list(list_cases())
+    errors: list[str] = []
+    for done, case in enumerate(cases):
+        report(Progress(done, len(cases), "cases", None))
+        stored = recordings[case.name]
+        with TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory:
+            answers = case.compute(run_job, Path(directory), stored.seed)
+        try:
+            compare_answers(answers, stored.answers)
+        except MismatchError as error:
+            errors.append(f"{case.name}: {error}")
+    if errors:
+        raise MismatchError(f"{errors[0]} ({len(errors)} of {len(cases)} cases failed)")
 
 
 def _classify(error: Exception) -> Cause:

@@ -1,9 +1,8 @@
-"""Compute the answers that the check compares, with small seeded jobs on the rating anchor model.
+"""Compute the answers of the periodic check, with small seeded jobs on the rating anchor model.
 
 The jobs take the path of real jobs, with the options that workers use.
 """
 
-import hashlib
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -18,6 +17,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
 from ringrift.train.base.context import JobContext
 from ringrift.train.check.answers import Answer
+from ringrift.train.check.fingerprints import hash_parts
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.data.shards import GameRecord, read_shard
@@ -36,8 +36,6 @@ from ringrift.wire.job import (
     ShardWritten,
     TrainingDone,
     TrainingJob,
-    TransferDone,
-    TransferJob,
     Weights,
 )
 
@@ -49,8 +47,6 @@ GAMES: Final = Weights(
 """The input of the training job. It is stored, because self-play may differ between platforms."""
 _CONFIG: Final = ladder.MODEL_CONFIG
 _RUN_ID: Final = "c0ffee" + "0" * 26
-_VARIANTS: Final = ("square8_3p", "hex8_4p")
-"""Together with the anchor's configuration, these cover both board shapes and all seat counts."""
 _POSITIONS: Final = 16
 _LOGITS_PER_POSITION: Final = 8
 _RANDOM_TURNS: Final = 150
@@ -66,7 +62,7 @@ R = TypeVar("R")
 
 
 class Workloads:
-    """The computations of the stages with stored answers. Files are written to `directory`."""
+    """The computations of the periodic stages. Files are written to `directory`."""
 
     def __init__(self, run_job: RunJob, directory: Path) -> None:
         self._run_job = run_job
@@ -75,14 +71,13 @@ class Workloads:
         """The shards of the latest job."""
 
     def compute(self, stage: Stage) -> list[Answer]:
-        """Return the answers of one of `STORED_STAGES`."""
+        """Return the answers of one of `STORED_STAGES` other than `variants`."""
         workloads: dict[Stage, Callable[[], Iterator[Answer]]] = {
             "rules": _play_random_games,
             "network": self._run_inference,
             "selfplay": self._run_selfplay,
             "match": self._run_matches,
             "training_job": self._run_training,
-            "variants": self._run_variants,
         }
         return list(workloads[stage]())
 
@@ -90,15 +85,13 @@ class Workloads:
         with open_inference_backend(_CONFIG) as make_evaluator:
             yield from describe_outputs(make_evaluator(ANCHOR, 0, _POSITIONS), _CONFIG)
 
-    def _run_selfplay(
-        self, config: str = _CONFIG, model: Weights = ANCHOR, games: int = 6
-    ) -> Iterator[Answer]:
+    def _run_selfplay(self) -> Iterator[Answer]:
         job = SelfplayJob(
-            config,
+            _CONFIG,
             _RUN_ID,
-            games=games,
+            games=6,
             out_dir=self._directory,
-            weights=model,
+            weights=ANCHOR,
             full_simulations=16,
             full_considered=8,
             cheap_simulations=4,
@@ -110,21 +103,19 @@ class Workloads:
         self._run(job, SelfplayDone)
         for shard in self.shards:
             for game in read_shard(Path(shard.path), shard.sha256)[1]:
-                yield _describe_game(f"{config} self-play game {game.opened}", game)
+                yield _describe_game(f"{_CONFIG} self-play game {game.opened}", game)
 
     def _run_matches(self) -> Iterator[Answer]:
-        yield from self._play_match(_CONFIG, ANCHOR, "heuristic-2", openings=2)
-        yield from self._play_match(_CONFIG, ANCHOR, "anchor-2", openings=2)
+        yield from self._play_match("heuristic-2")
+        yield from self._play_match("anchor-2")
 
-    def _play_match(
-        self, config: str, model: Weights, opponent: str, openings: int
-    ) -> Iterator[Answer]:
-        job = EvaluationJob(config, _RUN_ID, model, opponent, openings=openings, simulations=4)
+    def _play_match(self, opponent: str) -> Iterator[Answer]:
+        job = EvaluationJob(_CONFIG, _RUN_ID, ANCHOR, opponent, openings=2, simulations=4)
         done = self._run(job, EvaluationDone)
-        name = f"the {config} match against {opponent}"
-        yield Answer(f"the list of openings in {name}", _hash(done.openings, done.rotations))
+        name = f"the {_CONFIG} match against {opponent}"
+        yield Answer(f"the list of openings in {name}", hash_parts(done.openings, done.rotations))
         for opening, block in enumerate(zip(done.blocks, done.finals, strict=True)):
-            yield Answer(f"opening {opening} of {name}", _hash(block), is_game=True)
+            yield Answer(f"opening {opening} of {name}", hash_parts(block), is_game=True)
 
     def _run_training(self) -> Iterator[Answer]:
         job = TrainingJob(
@@ -138,7 +129,7 @@ class Workloads:
         )
         done = self._run(job, TrainingDone)
         losses = (done.policy_loss, done.value_loss)
-        size = _hash(done.rows, done.rows_drawn, done.steps)
+        size = hash_parts(done.rows, done.rows_drawn, done.steps)
         yield Answer("the training loss", size, losses, _LOSS_TOLERANCE)
         trained = Weights(done.sha256, done.path)
         yield Answer("the change in the weights", "", _summarize_update(trained), _UPDATE_TOLERANCE)
@@ -146,16 +137,6 @@ class Workloads:
             evaluator = make_evaluator(trained, 0, _POSITIONS)
             outputs = tuple(np.concatenate(_evaluate(evaluator, _CONFIG)).tolist())
         yield Answer("the trained model's output", "", outputs, _LOSS_TOLERANCE)
-
-    def _run_variants(self) -> Iterator[Answer]:
-        for config in _VARIANTS:
-            job = TransferJob(config, _RUN_ID, ANCHOR, _CONFIG, self._directory)
-            done = self._run(job, TransferDone)
-            model = Weights(done.sha256, done.path)
-            with open_inference_backend(config) as make_evaluator:
-                yield from describe_outputs(make_evaluator(model, 0, _POSITIONS), config)
-            yield from self._run_selfplay(config, model, games=3)
-            yield from self._play_match(config, model, "heuristic-1", openings=1)
 
     def _run(self, job: JobSpec, result_type: type[R]) -> R:
         lines: list[JobLine] = []
@@ -204,7 +185,9 @@ def _play_random_games() -> Iterator[Answer]:
             referee, state = Referee(tables), new_state(tables)
             choices, moves = play_random_turns(referee, state, _RANDOM_TURNS, seed_rng(players))
             ranking = () if len(choices) else referee.ranking(state)
-            yield Answer(f"a random {config.name} game", _hash(moves, choices.tolist(), ranking))
+            yield Answer(
+                f"a random {config.name} game", hash_parts(moves, choices.tolist(), ranking)
+            )
 
 
 def _describe_game(name: str, game: GameRecord) -> Answer:
@@ -216,9 +199,5 @@ def _describe_game(name: str, game: GameRecord) -> Answer:
             # The mean position in the list of choices shows a policy that is in the wrong order.
             position = float(row.policy @ np.linspace(0, 1, len(row.policy)))
             values += (float(row.root_value[0]), float(row.policy.max()), position)
-    digest = _hash(game.moves, game.winner, game.ranking, searches)
+    digest = hash_parts(game.moves, game.winner, game.ranking, searches)
     return Answer(name, digest, tuple(values), _GAME_TOLERANCE, is_game=True)
-
-
-def _hash(*parts: object) -> str:
-    return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]

@@ -440,6 +440,8 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
 
 def list_check_kernels(spec: CheckJob) -> tuple[str, ...]:
     """Return the kernel groups that the stages of a check need."""
+    if "variants" in spec.stages:
+        return (*ALL, "gradients", "large")
     plays = any(stage in (*STORED_STAGES, "server") for stage in spec.stages)
     trains = "training_job" in spec.stages
     return tuple(dict.fromkeys((*(MATCHES if plays else ()), *(_TRAINING if trains else ()))))

@@ -33,7 +33,7 @@ def add_noise(monkeypatch: pytest.MonkeyPatch, scale: float) -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("stage", STORED_STAGES)
+@pytest.mark.parametrize("stage", [it for it in STORED_STAGES if it != "variants"])
 def test_stored_answers_hold_despite_rounding_errors(stage, monkeypatch) -> None:
     add_noise(monkeypatch, 1e-5)
     error = run_stage(stage, run_job).error

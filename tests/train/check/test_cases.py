@@ -1,0 +1,109 @@
+"""The release check has a case for everything that a cluster runs, and judges each separately."""
+
+from types import SimpleNamespace
+from typing import Literal, get_args, get_origin
+
+import msgspec
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from ringrift.engine.config import BOARDS, CONFIGS, Config
+from ringrift.train.check import stages
+from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
+from ringrift.train.check.cases import list_cases
+from ringrift.train.check.fingerprints import fingerprint
+from ringrift.train.job import run_job
+from ringrift.wire.check import STORED_STAGES
+from ringrift.wire.job import Finished, GamesDone, JobSpec
+from tools.record_known_answers import add_noise
+
+UNVARIED_FIELDS = {"threads", "recent_games_dir", "dataset_bytes", "heads"}
+"""Resource limits, a directory for display, and an option that workers never set."""
+IRREPRODUCIBLE_VALUES = {"bfloat16"}
+
+
+@pytest.fixture(autouse=True)
+def _run_on_the_cpu(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+
+
+@pytest.mark.extended
+def test_cases_pass_despite_rounding_errors_and_cover_every_job() -> None:
+    runs: list[SimpleNamespace] = []
+
+    def record(job, context) -> Finished:
+        finished = run_job(job, context)
+        runs.append(SimpleNamespace(job=job, result=finished.result))
+        return finished
+
+    reports = []
+    with add_noise(seed=100, factor=0.1):
+        error = stages.run_stage("variants", record, report=reports.append).error
+    assert not error, "If this change is intended, run `python -m tools.record_known_answers`."
+    assert len(reports) == len(list(list_cases())), "A slow machine would seem to have stalled."
+    for kind in get_args(JobSpec):
+        jobs = [run.job for run in runs if isinstance(run.job, kind)]
+        assert {job.config for job in jobs} == {config.name for config in CONFIGS}, kind
+        for field in msgspec.structs.fields(kind):
+            values = {getattr(job, field.name) for job in jobs}
+            advice = f"Add a case for {kind.__name__}.{field.name} to train/check/cases.py."
+            assert field.name in UNVARIED_FIELDS or values != {field.default}, advice
+            if get_origin(field.type) is Literal:
+                assert values == set(get_args(field.type)) - IRREPRODUCIBLE_VALUES, advice
+    for kind in set(get_args(Finished.__annotations__["result"])) - {type(None)}:
+        configs = [Config.parse(run.job.config) for run in runs if isinstance(run.result, kind)]
+        assert {it.board for it in configs} == set(BOARDS), kind
+        assert {it.players for it in configs} == {it.players for it in CONFIGS}, kind
+
+
+def test_every_case_has_its_own_stored_answers() -> None:
+    names = [case.name for case in list_cases()]
+    assert sorted([*names, *STORED_STAGES]) == sorted([*read_answers(), "variants"])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("crashes", [False, True])
+def test_one_wrong_game_fails_its_case_without_hiding_a_crash(crashes: bool, monkeypatch) -> None:
+    cases = [it for it in list_cases() if it.subject == "panel task"][:2]
+    monkeypatch.setattr(stages, "list_cases", lambda: cases)
+
+    def run_wrongly(job, context) -> Finished:
+        if crashes and job.config == cases[1].config:
+            raise OSError
+        finished = run_job(job, context)
+        done = finished.result
+        if isinstance(done, GamesDone) and job.config == cases[0].config:
+            return Finished(replace(done, wins=(not done.wins[0], *done.wins[1:])))
+        return finished
+
+    result = stages.run_stage("variants", run_wrongly)
+    assert result.cause == ("crash" if crashes else "wrong_answer")
+    assert crashes or (result.error.startswith(cases[0].name) and "1 of 2 cases" in result.error)
+
+
+RESULT = {"files": ["a" * 64] * 2, "games": 2, "policy": np.arange(9.0), "loss": 0.0, "seconds": 1}
+
+
+def compare_result(**changes: object) -> None:
+    compare_answers(*(list(fingerprint("it", it, 0.01)) for it in (RESULT | changes, RESULT)))
+
+
+def test_fingerprint_ignores_rounding_and_timing() -> None:
+    compare_result(files=["b" * 64] * 2, policy=np.arange(9.0) + 1e-4, loss=1e-6, seconds=9)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"files": ["a" * 64, "b" * 64]},
+        {"games": 3},
+        {"policy": np.arange(9.0)[::-1]},
+        {"loss": 0.1},
+        {"loss": np.nan},
+    ],
+)
+def test_fingerprint_exposes_a_change_in_any_field(changes) -> None:
+    with pytest.raises(MismatchError):
+        compare_result(**changes)
