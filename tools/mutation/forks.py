@@ -108,6 +108,17 @@ def run_forked(
     return runs
 
 
+class _SilentProtocol:
+    """A pytest plugin that keeps a test's reports instead of printing them."""
+
+    reports: Sequence[pytest.TestReport] = ()
+
+    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool:
+        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+        self.reports = runtestprotocol(item, log=False, nextitem=nextitem)
+        return True
+
+
 def _run_tests(tests: Sequence[tuple[pytest.Item, float]], traced: Sequence[str]) -> Iterator[Run]:
     tracer = (
         coverage.Coverage(data_file=None, config_file=False, include=traced) if traced else None
@@ -115,13 +126,15 @@ def _run_tests(tests: Sequence[tuple[pytest.Item, float]], traced: Sequence[str]
     if tracer:
         tracer.set_option("run:disable_warnings", ["no-data-collected"])
         tracer.start()
+    protocol = _SilentProtocol()
+    tests[0][0].config.pluginmanager.register(protocol)
     following = [item for item, _ in tests[1:]]
     for (item, limit_s), next_item in zip(tests, [*following, None], strict=True):
         signal.setitimer(signal.ITIMER_PROF, limit_s)
         if tracer:
             tracer.switch_context(item.nodeid)
-        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-        reports = runtestprotocol(item, log=False, nextitem=next_item)
+        item.config.hook.pytest_runtest_protocol(item=item, nextitem=next_item)
+        reports = protocol.reports
         seconds = sum(report.duration for report in reports)
         lines: dict[str, list[int]] = {}
         if tracer:
