@@ -13,7 +13,14 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, draw_random_command, sha
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    draw_random_command,
+    sha,
+    shard,
+)
 from tests.support.paths import ROOT
 
 STEPS = 1_500
@@ -38,8 +45,8 @@ def build_log(rng: random.Random) -> Ledger:
         ledger.do(c.CancelWork(item=pending, by="n"))
     item = ledger.add()
     claim = ledger.claim().claim
-    ledger.register(200)
-    ledger.register(201)
+    for number in (200, 201):  # Retired runs are identified by the first half of their ID.
+        ledger.do(c.RegisterShard(item=1, claim=1, shard=shard(number, run=number << 64)))
     ledger.do(c.RetireShards(config=CONFIG, shards=(sha(200),)))
     for _ in range(2):  # The second report is refused.
         ledger.do(c.FailWork(item=item, claim=claim, reason="crashed"))
