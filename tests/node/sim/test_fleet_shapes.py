@@ -1,6 +1,7 @@
 """Small fleets of any shape make progress, and another host does not hold them back."""
 
 from functools import cache
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -9,11 +10,12 @@ from hypothesis import strategies as st
 from ringrift.base.errors import UserError
 from ringrift.node.sim.pipeline.hardware.fleets import MAX_HOSTS, draw_shape, parse_shape
 from ringrift.node.sim.pipeline.hardware.host import Host
+from ringrift.node.sim.pipeline.hardware.invariants import FleetInvariants
 from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO
 from ringrift.node.sim.pipeline.hardware.simulation import run_hardware
 
 ONE_GPU = "gpu:8,hex8_2p,square19_2p"
-WITH_CPUS = f"2xcpu:4,{ONE_GPU}"
+WITH_CPUS = f"{ONE_GPU},2xcpu:4"
 
 
 @cache
@@ -55,3 +57,23 @@ def test_host_whose_jobs_hang_is_a_violation(monkeypatch):
     monkeypatch.setattr(Host, "advance", lambda *_: None)
     violation = run_hardware(0, "cpu:2,hex8_2p", hours=1, age_days=0).violation
     assert violation.rule == "every fleet makes progress"
+
+
+@pytest.mark.parametrize(
+    ("gain", "waited_s", "decided", "is_worse"),
+    [
+        (60, 2000, {"hex8"}, False),
+        (40, 600, set(), True),
+        (100, 2200, {"hex8"}, True),
+        (100, 2200, set(), False),
+    ],
+)
+def test_clearly_worse_result_with_more_hosts_is_a_violation(gain, waited_s, decided, is_worse):
+    def report(gain, waited_s):
+        return SimpleNamespace(
+            shape="cpu:2", hourly_cpu_champion_gain=[gain], longest_verdict_s={"hex8": waited_s}
+        )
+
+    invariants = FleetInvariants(SimpleNamespace(now=3600), None)
+    invariants.compare(report(gain, waited_s), report(100, 600), decided)
+    assert bool(invariants.violations) == is_worse

@@ -2,12 +2,14 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.base.config_names import count_players
 from ringrift.base.format import format_duration
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware.host import Host
 from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO, BUILTIN_ELO
@@ -59,6 +61,29 @@ class FleetInvariants:
             )
             self._check_title(config, "CPU champion", find_cpu_champion(state, row), small)
 
+    def compare(
+        self, report: HardwareReport, smaller: HardwareReport, decided: AbstractSet[str]
+    ) -> None:
+        """Check that the fleet did not do clearly worse than a part of it.
+
+        The margins cover one lucky candidate, and a test that takes twice its usual games.
+
+        Args:
+            report: The measurements of this fleet.
+            smaller: The measurements with fewer hosts.
+            decided: The boards on which the smaller fleet promoted a +50 Elo candidate.
+        """
+        rule = "more hosts do no harm"
+        gains = zip(report.hourly_cpu_champion_gain, smaller.hourly_cpu_champion_gain, strict=True)
+        for gain, other in gains:
+            if gain < other - BREAKTHROUGH_ELO:
+                text = f"the CPU champions gain {other - gain:.0f} Elo more on {smaller.shape}"
+                self._report(rule, text)
+        for board in sorted(decided):
+            waited_s = report.longest_verdict_s.get(board, 0.0)
+            if waited_s > 2 * smaller.longest_verdict_s[board] + MAX_WAIT_S:
+                self._report(rule, f"verdicts on {board} are over twice as fast on {smaller.shape}")
+
     def _check_host(self, host: Host, pending: Sequence[Item]) -> None:
         for item in pending:
             waited_s = (self._cluster.log.now_ms - item.queued_at_ms) / 1000
@@ -67,9 +92,12 @@ class FleetInvariants:
                     "assigned work is claimed", f"{host.name} leaves {item.kind} #{item.id}"
                 )
         if not host.kind.gpu_speed:
-            for item in (job.item for job in host.running if job.item.needs.gflop):
-                text = f"{host.name} runs {item.kind} #{item.id} of a GPU model"
-                self._report("hosts suit their work", text)
+            for job in (job for job in host.running if job.item.needs.gflop):
+                # A short match is useful, because it confirms the results of the only GPU.
+                is_long = self._cluster.now - job.started_at > MAX_WAIT_S
+                if is_long or job.item.kind == "training":
+                    text = f"{host.name} runs {job.item.kind} #{job.item.id} of a GPU model"
+                    self._report("hosts suit their work", text)
             return
         has_work = any(item.needs.gpu and item.target in (None, host.name) for item in pending)
         if self._measure(host.name, has_work and not host.has_gpu_job) > MAX_WAIT_S:

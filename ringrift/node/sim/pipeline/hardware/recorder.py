@@ -30,6 +30,7 @@ class Recorder:
     """Collects what happens from the virtual time `start_s` on."""
 
     def __init__(self, cluster: Cluster, jobs: Jobs, start_s: float, shape: str) -> None:
+        self.decided_boards: set[str] = set()
         self._shape = shape
         self._hourly_gpu_use = defaultdict[int, list[float]](list)
         self._cpu_champion_gains: list[float] = []
@@ -114,6 +115,8 @@ class Recorder:
                 if self._jobs.get_elo(event.model) >= champion_elo + BREAKTHROUGH_ELO:
                     self._challenged_at.setdefault(event.config, self._cluster.now)
             elif isinstance(event, ModelPromoted):
+                if event.config in self._challenged_at and self._elapsed_s > 0:
+                    self.decided_boards.add(event.config.partition("_")[0])
                 self._end_challenge(event.config)
 
     def _end_challenge(self, config: str) -> None:

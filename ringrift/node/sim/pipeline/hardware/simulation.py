@@ -45,6 +45,8 @@ WARM_UP_S: Final = HOUR_S
 SAMPLES_PER_DAY_PER_GPU: Final = 10_000_000
 """Each configuration's samples in the history of an aged cluster."""
 MAX_HISTORY_SHARD_SAMPLES: Final = 10_000_000
+MAX_COMPARED_HOSTS: Final = 4
+"""Beyond this, one more host changes less than chance does, and a second run would be slow."""
 
 
 def run_hardware(
@@ -56,7 +58,13 @@ def run_hardware(
     error = None
     try:
         simulation.run()
-        cluster.counts.hardware.append(simulation.recorder.build_report(seed))
+        report = simulation.recorder.build_report(seed)
+        cluster.counts.hardware.append(report)
+        if hosts := min(cluster.plan.workers - 1, MAX_COMPARED_HOSTS):
+            smaller = HardwareSimulation(seed, fleet, hours, age_days, max_hosts=hosts)
+            smaller.run()
+            other = smaller.recorder.build_report(seed)
+            simulation.invariants.compare(report, other, smaller.recorder.decided_boards)
         if violations := simulation.invariants.violations:
             text = "; ".join(f"{name}: {text}" for name, text in violations.items())
             error = cluster.log.build_violation("every fleet makes progress", f"{text}.")
@@ -71,13 +79,20 @@ class HardwareSimulation:
     """A fleet that loses one rented host, and has one breakthrough in training, every hour."""
 
     def __init__(
-        self, seed: int, fleet: str, hours: int, age_days: int, detail: Detail = "none"
+        self,
+        seed: int,
+        fleet: str,
+        hours: int,
+        age_days: int,
+        detail: Detail = "none",
+        max_hosts: int | None = None,
     ) -> None:
         events = EventQueue()
         trace = Trace(lambda: events.now, detail)
         counts = PipelineCounts()
         warm_up_s = WARM_UP_S if age_days else 0.0
         shape = parse_shape(fleet, seed)
+        shape = shape._replace(hosts=shape.hosts[:max_hosts])
         self.cluster = cluster = Cluster(
             plan=_build_plan(len(shape.hosts), warm_up_s + hours * HOUR_S),
             settings=load_settings("voter", {"RINGRIFT_PIPELINE_CONFIGS": ",".join(shape.configs)}),
