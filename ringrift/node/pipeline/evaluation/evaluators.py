@@ -30,6 +30,8 @@ RECENT_S: Final = 600.0
 
 Replacing a rented machine takes a few minutes, and a liar must not be left alone meanwhile.
 """
+CPU_TIMEOUT_S: Final = 1_800
+"""The time limit of a GPU model's match on a CPU. Slower help would only delay the verdict."""
 RETRY_BACKOFF: Final = BackoffPolicy(first_s=150.0, max_delays_s=(3600.0,))
 """The time until a failing evaluator is tried again. It starts below `RECENT_S`."""
 
@@ -82,27 +84,29 @@ class Evaluators:
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)
         item = build_evaluation_item(model.config, work, pipeline, pipeline.timeout_factor)
 
-        def select(needs: Needs) -> list[Member]:
+        def select(needs: Needs, timeout_s: int) -> list[Member]:
             return [
                 row
                 for row in state.members.rows.values()
                 if row.may_connect
                 and row.boot_record is not None
                 and not find_missing_capability(
-                    row.boot_record.abilities, "evaluation", needs, item.timeout_s
+                    row.boot_record.abilities, "evaluation", needs, timeout_s
                 )
             ]
 
         needs = size_match(state, item, self.unreachable).needs
-        preferred = select(needs)
+        preferred = select(needs, item.timeout_s)
         if not needs.gpu:
             return preferred
         healthy = [row.id for row in preferred if self.is_healthy(row)]
         if self.settings.promotion.consensus == "required":
             is_enough = len(healthy) >= MIN_PANEL_SIZE
+            timeout_s = item.timeout_s
         else:
             is_enough = any(node != model.maker for node in healthy)
-        return preferred if is_enough else select(replace(needs, gpu=False))
+            timeout_s = min(item.timeout_s, CPU_TIMEOUT_S)
+        return preferred if is_enough else select(replace(needs, gpu=False), timeout_s)
 
     def list_available(self, model: Model, seed: str = "") -> list[Member]:
         """Return the nodes that can play a candidate's matches now, best first.

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.costs import place_matches, size_match
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
@@ -301,6 +302,10 @@ class UncertifiedSource:
         played = self._count_openings()
         limit = max(MIN_CONCURRENT_CHUNKS, played // work.openings)
         idle = [row for row in self._nodes if row.id not in busy and not self._is_ahead(row.id)]
+        # A CPU's games with a GPU model cost many times more, so only a winner is worth them.
+        is_on_gpu = is_gpu_model(self._state, self.model) and any(it.has_gpu for it in self._nodes)
+        if is_on_gpu and self._confirmation is None:
+            idle = [row for row in idle if row.has_gpu]
         start = played + sum(it.openings for _, it in running)
         # Half-length chunks lose less when a node leaves, and two complete the first analysis.
         openings = work.openings // 2

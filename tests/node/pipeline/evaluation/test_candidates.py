@@ -392,3 +392,18 @@ def test_panel_certifies_a_match_at_equal_time() -> None:
     }
     matches = state.models.rows[model].matches
     assert [name for name, it in matches.items() if isinstance(it, EqualTimeOutcome)] == [holder]
+
+
+@pytest.mark.parametrize(
+    ("strength", "core_gflops", "expected"),
+    [(0.3, 100, ("rejected", 1)), (STRONG, 100, ("promoted", 2)), (STRONG, 5, ("promoted", 1))],
+)
+def test_cpu_confirms_a_gpu_model_only_if_it_wins_and_the_match_is_short(
+    strength, core_gflops, expected
+):
+    cluster = PanelCluster(1)
+    cluster.crown()
+    for node in cluster.keys:
+        cluster.boot(node, 2, abilities=replace(make_abilities(), core_gflops=core_gflops))
+    verdict = cluster.run(train_on_gpu(cluster, strength))
+    assert (verdict.decision, verdict.nodes) == expected
