@@ -212,12 +212,13 @@ class UncertifiedSource:
         played = self.model.matches.get(self._champion or "")
         return 0 if played is None else sum(played.histogram)
 
-    def _choose_chunk_openings(self) -> int:
-        openings = self._pipeline.evaluation_openings
+    def _choose_chunk_openings(self, parts: int = 1) -> int:
+        """Return the length of a chunk, or of each of its `parts` that run on different nodes."""
+        openings = self._pipeline.evaluation_openings // parts
         played = self.model.matches.get(self._champion or "")
         if played is None or not played.seconds:
             return openings
-        growth = min(CHUNK_GROWTH, TARGET_CHUNK_S / played.seconds)
+        growth = min(CHUNK_GROWTH / parts, TARGET_CHUNK_S / played.seconds)
         return max(openings, min(MAX_CHUNK_OPENINGS, int(growth * sum(played.histogram))))
 
     def _build_work(self, opponent: str) -> EvaluationWork:
@@ -300,15 +301,15 @@ class UncertifiedSource:
         running = [(item, it) for item, it in self._live if it.opponent == self._champion]
         busy = {item.claim.node if item.claim else item.target for item, _ in running}
         played = self._count_openings()
-        limit = max(MIN_CONCURRENT_CHUNKS, played // work.openings)
+        # Half-length chunks lose less when a node leaves, and two complete the first analysis.
+        openings = self._choose_chunk_openings(parts=2)
+        limit = max(MIN_CONCURRENT_CHUNKS, played // (2 * openings))
         idle = [row for row in self._nodes if row.id not in busy and not self._is_ahead(row.id)]
         # A CPU's games with a GPU model cost many times more, so only a winner is worth them.
         is_on_gpu = is_gpu_model(self._state, self.model) and any(it.has_gpu for it in self._nodes)
         if is_on_gpu and self._confirmation is None:
             idle = [row for row in idle if row.has_gpu]
         start = played + sum(it.openings for _, it in running)
-        # Half-length chunks lose less when a node leaves, and two complete the first analysis.
-        openings = work.openings // 2
         for row in idle[: max(0, limit - len(running))]:
             yield replace(work, openings=openings, first_opening=start), row
             start += openings
