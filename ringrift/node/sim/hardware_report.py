@@ -20,6 +20,7 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
         longest_training_s: The longest training job, including its preparation.
         longest_verdict_s: By board, the longest time for which a champion outlasted the first
             candidate that was 50 Elo stronger.
+        min_curve_points: The fewest new points on any configuration's Elo curve.
         worst_share_factor: The largest ratio, in either direction, of a configuration's self-play
             time in an hour to its target.
         min_free_bytes: The least free space above the disk floor, by kind of host.
@@ -38,6 +39,7 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
     replays: float | None
     longest_training_s: float
     longest_verdict_s: dict[str, float]
+    min_curve_points: int
     worst_share_factor: float | None
     min_free_bytes: dict[str, int]
     cache_bytes: int
@@ -64,6 +66,7 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
             "replays per sample": _format(self.replays, ".2f"),
             "longest training job": format_duration(self.longest_training_s),
             "longest wait of a +50 Elo candidate": ", ".join(verdicts) or "unknown",
+            "fewest new points on an Elo curve": str(self.min_curve_points),
             "worst hourly share, to its target": _format(self.worst_share_factor, ".2f"),
             "least spare disk space": ", ".join(disks),
             "largest sample cache": format_size(self.cache_bytes),

@@ -42,6 +42,7 @@ def test_invalid_shape_is_refused(text):
 @pytest.mark.parametrize("shape", ["cpu:2,hex8_2p", ONE_GPU, WITH_CPUS])
 def test_small_fleet_makes_progress(shape):
     assert simulate(shape).violation is None
+    assert simulate(shape).coverage.hardware[0].min_curve_points >= 2
 
 
 @pytest.mark.extended

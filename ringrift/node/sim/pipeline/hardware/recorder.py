@@ -8,6 +8,7 @@ from typing import Final
 
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware.disk import Disk
@@ -19,6 +20,7 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import GPU_TRACK, Item, training_track
 from ringrift.wire.events import ModelPromoted, ModelPublished
 from ringrift.wire.views import ShareView
+from ringrift.wire.views.curves import build_curve
 
 HOUR_S: Final = 3_600.0
 DAY_S: Final = 86_400.0
@@ -146,12 +148,23 @@ class Recorder:
             replays=_divide(totals["replayed"], totals["samples"]),
             longest_training_s=self._longest_training_s,
             longest_verdict_s=dict(sorted(self._verdict_s.items())),
+            min_curve_points=min(self._count_curve_points()),
             worst_share_factor=max(map(self._compare_shares, range(self._hour)), default=None),
             min_free_bytes=self._min_free_bytes,
             cache_bytes=self._cache_bytes,
             download_bytes_per_day=round(totals["downloads"] / days),
             replica_bytes_per_day=round(totals["replicas"] / days),
         )
+
+    def _count_curve_points(self) -> list[int]:
+        """Count the points that the run added to each configuration's Elo curve."""
+        state = self._cluster.state
+        view = build_models_view(snapshot_registry(state, {}), self._cluster.log.now_ms)
+        since = view.at - self._elapsed_s
+        return [
+            sum(point.trained and (point.at or 0) >= since for point in build_curve(view, config))
+            for config in state.configs.rows
+        ]
 
     def _compare_shares(self, hour: int) -> float:
         """Return the factor by which an hour's worst share missed its mean target."""
