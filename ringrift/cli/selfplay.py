@@ -69,7 +69,7 @@ def selfplay(
     """Generate self-play games without a node.
 
     Ctrl-C or SIGTERM saves both finished and unfinished games; run it again with the same --out to
-    resume. The first run compiles the game engine, which takes about two minutes.
+    resume. The first run compiles the game engine, which takes up to two minutes.
     """
     from ringrift.train.base.process import limit_cpu_usage
 

@@ -4,6 +4,7 @@ import time
 from typing import Final
 
 from ringrift.base.format import format_duration, format_size
+from ringrift.wire.presets import find_preset
 from ringrift.wire.views import HealthView, MatchView, MetricValue, RatingView
 
 UNKNOWN: Final = "–"
@@ -78,8 +79,8 @@ def player(name: str | None) -> str:
 
 
 def architecture(name: str | None) -> str:
-    """Format a stored architecture name, which uses the legacy term for lookahead features."""
-    return name.replace("outlook", "lookahead") if name else UNKNOWN
+    """Return an architecture's preset, or else its stored name without the legacy term."""
+    return find_preset(name) or (name or UNKNOWN).replace("outlook", "lookahead")
 
 
 def score(match: MatchView | None) -> str:

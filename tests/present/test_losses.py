@@ -58,3 +58,11 @@ def test_policy_loss_is_split_if_the_entropy_is_known(view):
     old, new = (replace(model.training, holdout_policy_loss=2.0) for model in view.models)
     assert "unknown" in format_policy_loss(old)
     assert "1.250 + 0.750" in format_policy_loss(new)
+
+
+@pytest.mark.parametrize(
+    ("stored", "shown"), [("2 × 32, outlook", "scout"), ("3 × 40, outlook", "3 × 40, lookahead")]
+)
+def test_model_report_names_the_preset(view, stored, shown):
+    model = replace(view.models[-1], architecture=stored)
+    assert shown in "".join(format_model(model, build_export_metadata(model, view), view))

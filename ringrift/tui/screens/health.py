@@ -146,6 +146,8 @@ def _draw_data_safety(data: ClusterData, width: int) -> list[Line]:
             replicas = warn(
                 f"{view.under_replicated:,} of {view.files:,} files below {view.wanted}"
             )
+        elif not view.wanted:
+            replicas = f"{plural(view.files, 'file')}, no active node"
         else:
             replicas = f"{plural(view.files, 'file')} × {view.wanted}"
     backup: Content = dim(text.UNKNOWN if status.backups is None else "not configured")
