@@ -5,6 +5,7 @@
 The store is a directory whose requests are counted and delayed like those to S3.
 """
 
+import argparse
 import tempfile
 import time
 import tracemalloc
@@ -54,6 +55,7 @@ def measure_speed(directory: Path) -> None:
 
 
 def main() -> None:
+    argparse.ArgumentParser(description=__doc__.splitlines()[0]).parse_args()
     with tempfile.TemporaryDirectory() as directory:
         measure_speed(Path(directory, "speed"))
         for archived in ARCHIVES:

@@ -15,8 +15,6 @@ games in a block share an opening, whose effect is modeled in several ways:
 
 `variance` is the block score variance relative to independent games. In every model, a "+30 Elo"
 challenger has the expected score of a +30 Elo player, averaged over openings.
-
-`promotion_run.py` adds the evaluation budget and the choice of candidates.
 """
 
 import argparse
