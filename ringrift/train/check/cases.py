@@ -89,6 +89,7 @@ def list_cases() -> Iterator[Case]:
     yield Case("resumed match", _resume_match, _MULTIPLAYER)
     yield Case("resumed training", _resume_training)
     yield Case("continued training", _continue_training)
+    yield Case("training on a full window", _train_on_full_window)
     yield Case("match with unequal simulations", _play_unequal_match, _MULTIPLAYER)
     yield Case("match against the built-in model", _play_builtin_model)
     yield Case("sequential match", _play_sequential_match)
@@ -240,6 +241,13 @@ def _continue_training(jobs: CaseJobs) -> None:
     state = Weights(done.state_sha256, done.state_path)
     model = Weights(done.sha256, done.path)
     train(model, parent_state=state, window_rows=30, max_reuse=12, max_seconds=8)
+
+
+def _train_on_full_window(jobs: CaseJobs) -> None:
+    """Train on several shards with validation games, of which the oldest no longer fit."""
+    shards = jobs.play(teacher="heuristic-2", games=48, games_per_shard=12, opening_turns=10)
+    for weighting in ("uniform", "late_game"):  # Only a weighting reads the whole window.
+        jobs.train(shards=(*shards, GAMES), window_rows=800, weighting=weighting)
 
 
 def _play_unequal_match(jobs: CaseJobs) -> None:
