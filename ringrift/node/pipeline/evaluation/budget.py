@@ -22,8 +22,11 @@ A larger share would have to be repaid afterwards, and stop all tests for three 
 """
 CLEAR_LEAD_ELO = 50.0
 """A lead that a few hundred games prove. An equal candidate rarely keeps it for a hundred."""
-RATING_FRACTION = 0.25
-"""The part of the share that rating matches may use. A long test would otherwise leave nothing."""
+RATING_FRACTION = 0.75
+"""The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
+
+With one budget for both, ratings delay verdicts, and a young run has too few points for a curve.
+"""
 
 
 def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
@@ -36,7 +39,7 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
     if is_likely_winner(state, model):
         return True
     spent = measure_core_time(state, model.config)
-    return rules.evaluation_is_due(spent.match_s, spent.total_s, settings.evaluation_share)
+    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, settings.evaluation_share)
 
 
 def is_likely_winner(state: ClusterState, model: Model) -> bool:
@@ -67,10 +70,6 @@ class CoreTime(NamedTuple):
     rating_s: float
     evaluation_s: float
     total_s: float
-
-    @property
-    def match_s(self) -> float:
-        return self.rating_s + self.evaluation_s
 
 
 def measure_core_time(state: ClusterState, config: str) -> CoreTime:

@@ -444,8 +444,8 @@ class PipelineSettings(Section, frozen=True):
         Share,
         Meta(
             description="maximum fraction of a configuration's compute time spent on promotion "
-            "and rating matches; it is four times as large until the cluster promotes a model of "
-            "its own, and a candidate with a clear lead does not wait"
+            "tests; it is four times as large until the cluster promotes a model of its own, and "
+            "a candidate with a clear lead does not wait; rating matches may add three quarters"
         ),
     ] = 0.07
     priorities: Annotated[

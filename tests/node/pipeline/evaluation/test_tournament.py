@@ -137,16 +137,16 @@ def test_only_a_clear_leader_exceeds_the_budget(histogram, waited_s, continues):
     assert may_start_match(ledger.state, model, SETTINGS) == continues
 
 
-def test_rating_matches_get_their_part_of_the_budget_while_a_candidate_waits() -> None:
+def test_rating_matches_have_their_own_budget() -> None:
     ledger = ledger_with_champions(selfplay_s=2_000)
     ledger.publish(20)
     while schedule(ledger):
         play(ledger)
     spent = measure_core_time(ledger.state, CONFIG)
-    assert 0 < spent.rating_s <= SETTINGS.evaluation_share / 4 * spent.total_s
+    assert 0 < spent.rating_s <= SETTINGS.evaluation_share * 0.75 * spent.total_s
     assert schedule_evaluations(ledger.state, SETTINGS) != []
-    tight = replace(SETTINGS, evaluation_share=0.99 * spent.match_s / spent.total_s)
-    assert schedule_evaluations(ledger.state, tight) == []
+    tight = replace(SETTINGS, evaluation_share=0.5 * spent.rating_s / spent.total_s)
+    assert schedule_evaluations(ledger.state, tight) != []
 
 
 def test_slow_games_shorten_the_match() -> None:

@@ -78,9 +78,9 @@ def test_matches_against_an_imported_champion_are_discounted():
     ledger = SeedLedger()
 
     def charge_match(champion):
-        before_s = budget.measure_core_time(ledger.state, CONFIG).match_s
+        before_s = budget.measure_core_time(ledger.state, CONFIG).evaluation_s
         ledger.record(train(ledger, champion), champion, *LONG_EVEN)
-        return budget.measure_core_time(ledger.state, CONFIG).match_s - before_s
+        return budget.measure_core_time(ledger.state, CONFIG).evaluation_s - before_s
 
     imported = ledger.promote(ledger.import_model())
     discounted_s = charge_match(imported)
