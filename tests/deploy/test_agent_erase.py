@@ -8,6 +8,8 @@ import pytest
 from ringrift.deploy.agent import node, systemd
 from ringrift.deploy.agent.erase import erase
 from ringrift.deploy.agent.layout import Layout
+from ringrift.deploy.agent.ownership import require_free_names
+from ringrift.deploy.agent.system import AgentError
 from ringrift.node.runtime.directory import NodePaths
 from tests.support.paths import create_files
 
@@ -84,3 +86,32 @@ def test_pruning_keeps_other_snapshots(layout: Layout, monkeypatch: pytest.Monke
     manual, _ = create_files(layout.snapshots, "1-manual.snap 20200101T000000Z.snap")
     newest = Path(node.save_snapshot(layout))
     assert set(layout.snapshots.iterdir()) == {manual, newest}
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_shortcut_is_deleted_only_if_it_points_to_this_installation(layout, tmp_path, is_own):
+    deploy(layout)
+    layout.shortcut.parent.mkdir(parents=True)
+    layout.shortcut.symlink_to(layout.executable if is_own else tmp_path / "other")
+    layout.lock.write_text("")
+    (layout.data / "lost+found").mkdir()
+    assert erase(layout, keep_data=False) == []
+    assert layout.shortcut.is_symlink() != is_own
+
+
+def test_names_that_match_with_another_type_or_content_are_kept(layout, tmp_path):
+    files = create_files(tmp_path, "elsewhere/notes data/profile/notes data/job-logs")
+    files += create_files(layout.tools, "pyvenv.cfg notes")
+    create_files(layout.data, "identity.json cache/other")
+    (layout.data / "cache/ringrift").symlink_to(tmp_path / "elsewhere")
+    erase(layout, keep_data=False)
+    assert all(path.exists() for path in (*files, layout.data / "cache/ringrift"))
+
+
+def test_deployment_is_recognized_after_its_releases_were_deleted(layout):
+    create_files(layout.root, "node.env")
+    with pytest.raises(AgentError):
+        require_free_names(layout)
+    layout.current.symlink_to(layout.releases / "0.3.0+a-abcdef")
+    require_free_names(layout)
+    assert erase(layout, keep_data=False) == []

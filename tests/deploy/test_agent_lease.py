@@ -1,6 +1,8 @@
 """The host's lock, across reconnections and on a full disk."""
 
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -47,3 +49,31 @@ def test_lock_works_on_a_full_disk(layout: Layout, was_deployed: bool, monkeypat
     assert connect("bob").acquire(layout) == lease.UNKNOWN_HOLDER
     monkeypatch.setattr(lease.time, "sleep", lambda _: first.release())
     lock_and_release(connect("alice", was_held=True), layout)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="holders are found in /proc")
+@pytest.mark.parametrize(
+    ("name", "was_held", "waited_s"), [("bob", False, 0), ("alice", True, 120)]
+)
+def test_only_a_reconnected_holder_waits_for_the_lock(
+    layout, monkeypatch, name, was_held, waited_s
+):
+    sleeps: list[float] = []
+    monkeypatch.setattr(
+        lease, "time", SimpleNamespace(monotonic=lambda: sum(sleeps), sleep=sleeps.append)
+    )
+    holder = connect("alice")
+    assert lease.find_holder(layout) is None
+    assert [holder.acquire(layout), holder.acquire(layout)] == [None, None]
+    assert connect(name, was_held=was_held).acquire(layout) == "alice"
+    assert sum(sleeps) == waited_s
+    assert layout.lock.stat().st_mode & 0o077 == 0
+    for _ in range(2):
+        holder.release()
+    assert lease.find_holder(layout) is None
+
+
+def test_other_errors_are_not_mistaken_for_a_full_disk(layout: Layout) -> None:
+    layout.lock.mkdir()
+    with pytest.raises(IsADirectoryError):
+        connect("alice").acquire(layout)

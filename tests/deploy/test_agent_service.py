@@ -10,7 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.deploy.agent import checks, erase, processes, releases, server, switch, systemd
+from ringrift.deploy.agent import (
+    checks,
+    erase,
+    manual,
+    processes,
+    releases,
+    server,
+    switch,
+    systemd,
+)
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError
@@ -193,3 +202,57 @@ def test_node_is_stopped_and_erased_without_a_free_inode(layout: Layout, monkeyp
         Service(layout).restart()
         assert not Service(layout).is_stale
     assert erase.erase(layout, keep_data=False) == []
+
+
+@pytest.mark.parametrize("configure", [False, True])
+def test_undo_restarts_only_a_node_whose_settings_changed(layout: Layout, configure: bool) -> None:
+    switch.begin(layout, "change", RELEASE, None, configure)
+    pid = Service(layout).pid
+    with pytest.raises(AgentError, match="earlier switch"):
+        switch.begin(layout, "other", RELEASE, None, configure)
+    for _ in range(2):
+        switch.undo(layout, reject=False)
+    assert (Service(layout).state, Service(layout).pid != pid) == ("running", configure)
+    assert not layout.rejected.exists()
+
+
+def test_node_that_an_interrupted_upgrade_never_restarted_keeps_running(layout, monkeypatch):
+    pid = Service(layout).pid
+    new = install(layout, RELEASE.replace("one", "two")).name
+    with monkeypatch.context() as patch:
+        patch.setattr(Service, "restart", lambda _: None)
+        switch.begin(layout, new, new, "build", configure=False)
+    switch.undo(layout, reject=False)
+    assert (Service(layout).pid, layout.linked_release(layout.current)) == (pid, RELEASE)
+    assert not layout.format_hold.exists()
+
+
+def test_first_upgrade_is_reverted_and_a_crashed_restart_is_repeated(layout: Layout) -> None:
+    new = install(layout, RELEASE.replace("one", "two")).name
+    for release in (new, RELEASE):
+        switch.begin(layout, release, release, None, configure=False)
+        switch.confirm(layout)
+        switch.reopen(layout)
+        Service(layout).stop()
+        switch.undo(layout, reject=False)
+        assert (Service(layout).running_release, layout.previous.is_symlink()) == (RELEASE, False)
+
+
+def test_manual_node_is_taken_over_restored_and_erased(layout: Layout) -> None:
+    def find_manual() -> int | None:
+        return manual.find_sentinel(layout, Service(layout).pid)
+
+    Service(layout).uninstall()
+    layout.applied.unlink()
+    layout.current.unlink()
+    arguments = ["bash", "-c", "sleep 60; :", processes.SENTINEL, "--data", str(layout.data)]
+    manual.restore({"arguments": arguments, "cwd": "/", "env": os.environ, "output": os.devnull})
+    wait_until(find_manual, lambda: "the manual node")
+    switch.begin(layout, RELEASE, RELEASE, "build", configure=False)
+    assert (Service(layout).running_release, find_manual()) == (RELEASE, None)
+    switch.undo(layout, reject=False)
+    wait_until(find_manual, lambda: "the restored node")
+    assert Service(layout).state == "missing"
+    assert not any(map(Path.exists, (layout.current, layout.trial, layout.format_hold)))
+    erase.erase(layout, keep_data=False)
+    assert find_manual() is None

@@ -5,11 +5,12 @@ from pathlib import Path
 import pytest
 
 from ringrift.base.errors import UserError
+from ringrift.deploy.finalize import finalize_format
 from ringrift.deploy.fleet import FleetError
 from ringrift.deploy.teardown import TeardownOptions, destroy_cluster, remove_host, stop_hosts
 from ringrift.node.net import credentials
 from ringrift.wire import certificates
-from tests.support.deploy.fake_fleet import World
+from tests.support.deploy.fake_fleet import World, list_outcomes
 from tests.support.node.net.authority import NOW
 
 OPTIONS, FORCE = TeardownOptions(10), TeardownOptions(10, force=True)
@@ -139,3 +140,100 @@ def test_removal_lists_the_files_that_it_left() -> None:
     fleet = world.open_fleet()
     remove_host(fleet, "x", OPTIONS, print)
     assert fleet.reports["x"].changes[-1] == "left /data/backup and /data/old.db"
+
+
+def test_stop_skips_stopped_hosts_and_fails_manual_ones() -> None:
+    world = World.deployed()
+    world["x"].stop()
+    world["y"].service = "manual"
+    fleet = world.open_fleet()
+    stop_hosts(fleet, ["x", "y"], OPTIONS)
+    assert (list_outcomes(fleet), world.changes) == ("uuuuf", [])
+
+
+@pytest.mark.parametrize(("hosts", "options", "stopped"), [("", OPTIONS, "xyc"), ("c", FORCE, "c")])
+def test_cluster_without_a_leader_is_stopped_without_a_drain(hosts, options, stopped) -> None:
+    world = World.deployed()
+    for name in "ab":
+        world[name].stop()
+    with pytest.raises(FleetError):
+        stop_hosts(world.open_fleet(), ["c"], OPTIONS)
+    stop_hosts(world.open_fleet(), list(hosts), options)
+    assert world.changes == [(name, "stop") for name in stopped]
+
+
+def test_quorum_is_checked_again_after_the_drain() -> None:
+    world = World.deployed()
+    world["x"].stop = world["c"].stop
+    with pytest.raises(FleetError, match="quorum"):
+        stop_hosts(world.open_fleet(), ["b", "x"], OPTIONS)
+    assert world["b"].running
+
+
+def test_forced_removal_abandons_files_without_a_drain() -> None:
+    world = World.deployed()
+    member = world["x"]
+    member.sole_files = 1
+    remove_host(world.open_fleet(), "x", FORCE, print)
+    assert (member.revoked, member.mode) == (True, "active")
+
+
+def test_vanished_host_is_not_revoked_without_force() -> None:
+    world = World.deployed()
+    world["x"].stop()
+    world["x"].reachable = False
+    world.sleep(10)
+    with pytest.raises(FleetError, match="--force"):
+        remove_host(world.open_fleet(), "x", OPTIONS, print)
+    assert world.changes == []
+
+
+def test_revoked_host_is_only_erased() -> None:
+    world = World.deployed()
+    world["x"].revoked = True
+    world["x"].sole_files = 1
+    remove_host(world.open_fleet(), "x", OPTIONS, print)
+    assert world.changes == [("x", "erase")]
+
+
+@pytest.mark.parametrize("keep_data", [False, True])
+def test_operator_is_told_what_a_removal_deletes(keep_data: bool) -> None:
+    fleet = World.deployed().open_fleet()
+    prompts: list[str] = []
+    remove_host(fleet, "x", TeardownOptions(10, keep_data=keep_data), prompts.append)
+    assert "x: delete" in prompts[0]
+    assert ("node's files" not in prompts[0]) == keep_data
+    assert fleet.reports["x"].changes[-1].endswith("credentials" if keep_data else "data")
+
+
+@pytest.mark.parametrize("keep_data", [False, True])
+def test_destroy_names_the_key_and_unlisted_nodes_and_erases_voters_last(tmp_path, keep_data):
+    world = World.deployed(workers="xyz")
+    issue_root_key(world, tmp_path / "root.pem")
+    world.unlist("z")
+    world["y"].stop()
+    prompts: list[str] = []
+    options = TeardownOptions(10, keep_data=keep_data)
+    destroy_cluster(world.open_fleet(), tmp_path / "root.pem", options, prompts.append)
+    assert "x: delete" in prompts[0] and "left running: z" in prompts[0]
+    assert ("root.pem" not in prompts[0]) == keep_data
+    assert "".join(host for host, _ in list_operations(world, "stop")) == "xabc" * keep_data
+    assert "".join(host for host, _ in list_operations(world, "erase")) == "xyabc"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        lambda fleet, _: stop_hosts(fleet, [], OPTIONS),
+        lambda fleet, _: remove_host(fleet, "x", OPTIONS, print),
+        lambda fleet, key: destroy_cluster(fleet, key, OPTIONS, print),
+        lambda fleet, _: finalize_format(fleet),
+    ],
+    ids=["stop", "remove", "destroy", "finalize"],
+)
+def test_nothing_changes_while_another_command_holds_a_lock(command, tmp_path: Path) -> None:
+    world = World.deployed()
+    world["a"].lock_holder = "alice"
+    with pytest.raises(FleetError, match="alice"):
+        command(world.open_fleet(), tmp_path / "root.pem")
+    assert world.changes == []

@@ -18,7 +18,7 @@ from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
 from ringrift.wire import certificates
-from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView, WorkView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView, StatusView, WorkView
 from tests.support import dashboard
 
 CATCH_UP_S = 2.0
@@ -590,3 +590,9 @@ def list_outcomes(fleet: Fleet) -> str:
     """Return the first letters of the outcomes, with `!` for an unreachable host."""
     outcomes = (report.outcome for report in fleet.reports.values())
     return "".join("!" if outcome == "unreachable" else outcome[0] for outcome in outcomes)
+
+
+def change_node(status: StatusView, node_id: str, **changes: object) -> StatusView:
+    """Return a status in which one node's view has other values."""
+    nodes = (replace(node, **changes) if node.id == node_id else node for node in status.nodes)
+    return replace(status, nodes=tuple(nodes))
