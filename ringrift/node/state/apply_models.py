@@ -84,9 +84,9 @@ def _change_cpu_champion(
 
 def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect:
     refused = _validate_candidate(tables, command.config, command.model)
-    row = tables.configs.rows.get(command.config)
-    if refused is not None or row is None:
-        return Effect(refused or Refused.of("unknown_config", config=command.config))
+    if refused is not None:
+        return Effect(refused)
+    row = tables.configs.rows[command.config]
     verdict = command.verdict
     if verdict.decision != "promoted" or verdict.against != row.champion:
         return Effect(Refused.of("verdict_outdated", model=command.model[:12]))

@@ -43,8 +43,9 @@ def complete_work(tables: Tables, command: c.CompleteWork, position: LogPosition
     ):
         return Effect(Done.of("item_completed", kind=item.kind, item=item.id))
     refused = tables.work.validate_claim(command.item, command.claim)
-    if refused is not None or item is None:
-        return Effect(refused or Refused.of("unknown_item", item=command.item))
+    if refused is not None:
+        return Effect(refused)
+    item = tables.work.rows[command.item]
     assert item.claim is not None, item
     if apply_work.checks_reports(tables) and (
         violation := _check_outcome(tables, item, command.outcome)

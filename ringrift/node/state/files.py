@@ -61,8 +61,7 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
         if tables.parameters.current.format >= LEARNING_CONTROLS:
-            opponents = champions[-1 - RATING_OPPONENTS :]
-            weights |= dict.fromkeys(model.sha256 for model in opponents if model.holders)
+            weights |= dict.fromkeys(model.sha256 for model in champions if model.holders)
         # Keep the models needed to undo the latest promotions and rollbacks.
         for undoable in (it for title in titles for it in (title.former, title.rolled_back)):
             weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
