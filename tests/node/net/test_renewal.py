@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+import httpx
 import msgspec
 import pytest
 import trio
@@ -20,6 +21,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.join import RenewReply, RenewRequest
+from ringrift.wire.problems import kinds
 from tests.support.blocking import run_inline
 from tests.support.node.net.authority import NOW
 from tests.support.node.net.peer_server import (
@@ -351,3 +353,118 @@ async def test_expired_node_names_the_cause_and_loads_a_saved_certificate(
     (harness.directory / own.CHAIN).write_text(msgspec.json.decode(reply)["chain"])
     await trio.sleep(own.MAX_EXPIRED_BACKOFF_S + 1)
     assert record.healthy
+
+
+def start_renewer(
+    harness: RenewalHarness, nursery: trio.Nursery, **statuses: int | None
+) -> LoopRecord:
+    """Run the renewer against peers that fail with the given statuses, or cannot be reached."""
+
+    def refuse(node: str, body: bytes) -> bytes:
+        raise RenewalError(f"failure of {node}", statuses.get(node))
+
+    harness.respond = refuse
+    record = LoopRecord()
+    nursery.start_soon(harness.renewal.run, LoopReporter(record, VirtualClock(), lambda: None))
+    return record
+
+
+@pytest.mark.parametrize(
+    ("day", "statuses", "kind", "interval_s"),
+    [
+        (27, {"w": 503}, kinds.CERTIFICATE_EXPIRING, own.MAX_BACKOFF_S),
+        (40, {"w": 503}, kinds.CERTIFICATE_EXPIRED, own.MAX_EXPIRED_BACKOFF_S),
+        (40, {"w": own.TOKEN_REQUIRED}, kinds.CERTIFICATE_EXPIRED, own.MAX_EXPIRED_BACKOFF_S),
+        (40, {"w": 403, "v": 503}, kinds.NODE_REJECTED, own.MAX_BACKOFF_S),
+    ],
+)
+async def test_most_informative_refusal_decides_the_problem_and_backoff(
+    tmp_path, autojump_clock, nursery, day, statuses, kind, interval_s
+):
+    harness = RenewalHarness(tmp_path, signs=False)
+    harness.renewal.votes = True
+    harness.day = day
+    record = start_renewer(harness, nursery, **statuses)
+    await trio.sleep(4 * interval_s)
+    times = [at for at, node, _ in harness.requests if node == "w"]
+    assert times[:3] == [2, 4, 8] and times[-1] - times[-2] == interval_s
+    assert record.problem.kind == kind.code and "failure of w" in record.problem.because
+    assert "failure of w" in record.reason
+    needs_root_key = any("--root" in step.command for step in record.problem.fix)
+    assert needs_root_key == ((day, statuses["w"]) == (40, 503))
+    assert harness.renewal.renewed == 0
+
+
+async def test_backoff_starts_over_after_a_success(tmp_path, autojump_clock, nursery):
+    harness = RenewalHarness(tmp_path, signs=False)
+    start_renewer(harness, nursery)
+    for day in (2, 0, 2):
+        harness.day = day
+        harness.requests.clear()
+        await trio.sleep(60)
+    first, second, *_ = (at for at, node, _ in harness.requests if node == "w")
+    assert second - first == own.MIN_BACKOFF_S
+
+
+async def test_isolated_node_does_not_consider_itself_rejected(tmp_path, autojump_clock, nursery):
+    harness = RenewalHarness(tmp_path, signs=False)
+    harness.holder.peers = frozenset()
+    record = start_renewer(harness, nursery, w=503)
+    await trio.sleep(5)
+    assert record.problem is None
+    harness.renewal.state = lambda: Ledger.bootstrap().state
+    await trio.sleep(own.CHECK_INTERVAL_S)
+    assert record.problem.kind == kinds.NODE_REJECTED.code
+
+
+async def test_voter_with_a_wrong_clock_never_signs_for_itself(tmp_path, autojump_clock, nursery):
+    harness = RenewalHarness(tmp_path, signs=True)
+    harness.day = 3
+    for peer in "vw":
+        harness.holder.clocks.record(peer, 0, 2 * 3_600_000)
+    record = start_renewer(harness, nursery)
+    await trio.sleep(5)
+    assert (record.problem.kind, harness.renewal.renewed) == (kinds.CLOCK_SKEW.code, 0)
+
+
+async def test_signer_is_warned_while_it_can_still_renew_itself(tmp_path, autojump_clock, nursery):
+    harness = RenewalHarness(tmp_path, signs=True)
+    harness.day = certificates.INTERMEDIATE_DAYS - 45
+    record = start_renewer(harness, nursery)
+    await trio.sleep(5)
+    assert (harness.requests, harness.renewal.renewed) == ([], 1)
+    assert "45 days" in record.problem.because and "--root" in record.problem.fix[0].command
+
+
+@pytest.mark.parametrize(
+    ("server", "status", "size", "reported"),
+    [
+        ("v", 400, own.MAX_RESPONSE_BYTES, 400),
+        ("v", 200, own.MAX_RESPONSE_BYTES + 1, None),
+        ("w", 200, 1, None),
+        ("revoked", 200, 1, None),
+        (None, 200, 1, None),
+    ],
+)
+# httpx does not close the generators of a body that is abandoned.
+@pytest.mark.filterwarnings("ignore:Async generator:ResourceWarning")
+async def test_bad_response_or_wrong_server_fails_a_reissue(
+    tmp_path, monkeypatch, server, status, size, reported
+):
+    async def stream():
+        yield b"x"
+        yield b"x" * (size - 1)
+
+    def connect(context, proxy):
+        assert context not in (None, holder.contexts.https), "an expired certificate is not sent"
+        return httpx.MockTransport(lambda _: httpx.Response(status, content=stream()))
+
+    holder = RenewalHarness(tmp_path, signs=False).holder
+    monkeypatch.setattr(own, "AsyncTransport", connect)
+    monkeypatch.setattr(
+        own, "read_server_subject", lambda _: server and certificates.Subject(server, "")
+    )
+    node = "revoked" if server == "revoked" else "v"
+    with pytest.raises(RenewalError) as raised:
+        await send_peer_request(holder, node, ("v.test", 1), "POST", "/reissue", b"")
+    assert raised.value.status == reported
