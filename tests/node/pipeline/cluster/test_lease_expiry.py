@@ -4,7 +4,14 @@ from ringrift.node.pipeline.cluster import expiry
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
-from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, join_command, sha
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    sha,
+    training,
+)
 from tests.support.replacing import ConstantPatcher
 
 TIMEOUTS = LeaseTimeouts(claim_s=30.0, session_s=60.0, overrun_s=20.0, unclaimed_s=60.0)
@@ -175,3 +182,36 @@ def test_finished_work_is_evicted_by_age_and_count(bounds: ConstantPatcher) -> N
     assert commands == [c.EvictWork(items=tuple(items[:2])), c.EvictWork(items=(items[2],))]
     apply_all(ledger, commands)
     assert sorted(ledger.state.work.rows) == items[3:]
+
+
+def test_work_timeout_depends_on_the_board_and_is_bounded() -> None:
+    timeouts_s = [
+        expiry.compute_work_timeout_s("evaluation", "square19_2p", it) for it in (0, 2, 999)
+    ]
+    assert timeouts_s == [1, 6 * 3600, 7 * 24 * 3600]
+
+
+def test_bounded_scans_take_turns_until_every_claim_expires(bounds: ConstantPatcher) -> None:
+    bounds(expiry.__name__, MAX_CLAIMS_PER_SCAN=2)
+    ledger = Ledger.bootstrap()
+    for node in "abc":
+        ledger.do(join_command(node))
+        ledger.add()
+        ledger.claim(node=node)
+    leases = LeaseTable(TIMEOUTS)
+    assert [len(leases.expire_claims(1, ledger.state, now)) for now in (0, 0, 30, 30)] == [
+        0,
+        0,
+        2,
+        1,
+    ]
+
+
+def test_only_training_leaves_an_unreachable_target_immediately() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.register(1)
+    ledger.add(target="n")
+    item = ledger.add(training((sha(1),)), target="n")
+    leases = LeaseTable(TIMEOUTS)
+    assert leases.relax_constraints(1, ledger.state, 0.0) == []
+    assert leases.relax_constraints(1, ledger.state, 0.0, {"n"}) == [c.ReleaseWork(item=item)]
