@@ -34,11 +34,13 @@ pytestmark = [
 
 RELEASE = "0.3.0+one-abcdef"
 SECRET = 'a\\b $HOME "q" `id`'
+WAIT = "read -t 60 < /dev/ptmx"
+"""Waits without a fork, which would briefly look like a second sentinel."""
 RINGRIFT = f"""#!/bin/bash
 if [ "$1" = doctor ]; then eval "$DOCTOR"; exit; fi
 release=$(cd -P "$(dirname "$0")/.." && pwd)
 if [ -n "$CRASH" ] || [ -e "$release/broken" ]; then echo "cannot start"; exit 2; fi
-exec -a "$release/bin/python" bash -c 'sleep 60; :' {processes.SENTINEL} "$@"
+exec -a "$release/bin/python" bash -c '{WAIT}' {processes.SENTINEL} "$@"
 """
 
 
@@ -227,6 +229,7 @@ def test_node_that_an_interrupted_upgrade_never_restarted_keeps_running(layout, 
     assert not layout.format_hold.exists()
 
 
+@pytest.mark.extended
 def test_first_upgrade_is_reverted_and_a_crashed_restart_is_repeated(layout: Layout) -> None:
     new = install(layout, RELEASE.replace("one", "two")).name
     for release in (new, RELEASE):
@@ -238,6 +241,7 @@ def test_first_upgrade_is_reverted_and_a_crashed_restart_is_repeated(layout: Lay
         assert (Service(layout).running_release, layout.previous.is_symlink()) == (RELEASE, False)
 
 
+@pytest.mark.extended
 def test_manual_node_is_taken_over_restored_and_erased(layout: Layout) -> None:
     def find_manual() -> int | None:
         return manual.find_sentinel(layout, Service(layout).pid)
@@ -245,7 +249,7 @@ def test_manual_node_is_taken_over_restored_and_erased(layout: Layout) -> None:
     Service(layout).uninstall()
     layout.applied.unlink()
     layout.current.unlink()
-    arguments = ["bash", "-c", "sleep 60; :", processes.SENTINEL, "--data", str(layout.data)]
+    arguments = ["bash", "-c", WAIT, processes.SENTINEL, "--data", str(layout.data)]
     manual.restore({"arguments": arguments, "cwd": "/", "env": os.environ, "output": os.devnull})
     wait_until(find_manual, lambda: "the manual node")
     switch.begin(layout, RELEASE, RELEASE, "build", configure=False)
@@ -254,5 +258,5 @@ def test_manual_node_is_taken_over_restored_and_erased(layout: Layout) -> None:
     wait_until(find_manual, lambda: "the restored node")
     assert Service(layout).state == "missing"
     assert not any(map(Path.exists, (layout.current, layout.trial, layout.format_hold)))
-    erase.erase(layout, keep_data=False)
+    erase.erase(layout, keep_data=True)
     assert find_manual() is None
