@@ -22,7 +22,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.results import Refused
 from ringrift.wire import certificates, pairing
-from ringrift.wire.join import JoinRequest, Place, ReissueRequest, hash_secret
+from ringrift.wire.join import MAX_JOIN_BYTES, JoinRequest, Place, ReissueRequest, hash_secret
 from tests.support.node.net.authority import NOW
 from tests.support.node.state.admission import make_closed_cluster
 from tests.support.node.state.cluster import make_boot, sha
@@ -54,7 +54,7 @@ class Signer:
             build_reissue_route(ReissueHandler(handler, tuple, Mock())),
             *build_pairing_routes(PairingHandler(handler, trio.current_time, is_enabled=True)),
         ]
-        self._transport = httpx.ASGITransport(build_app(routes, 10_000, local=False))
+        self._transport = httpx.ASGITransport(build_app(routes, 2 * MAX_JOIN_BYTES, local=False))
 
     async def _commit(self, command):
         await trio.sleep(1)
@@ -187,3 +187,8 @@ def test_join_request_cannot_be_replaced_or_used_after_a_denial():
         with pytest.raises(RequestError) as raised:
             call()
         assert raised.value.status == status
+
+
+@pytest.mark.parametrize("path", ["/join", "/reissue", pairing.PAIR_PATH, pairing.POLL_PATH])
+async def test_anonymous_routes_accept_only_small_bodies(path):
+    assert await Signer().post(path, "x" * MAX_JOIN_BYTES) == 413

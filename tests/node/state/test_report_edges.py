@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import reports
+from ringrift.node.state.formats import CHECKED_REPORTS
 from ringrift.node.state.results import Refused
 from tests.support.node.state.cluster import SELFPLAY, SELFPLAY_DONE, Ledger, match, sha, shard
 from tests.support.node.state.invalid_reports import (
@@ -63,3 +64,27 @@ def test_retry_checks_a_payload_that_a_controller_queued(ledger):
     item = ledger.add(replace(TRAINING, learning_rate=2.0))
     ledger.do(c.CancelWork(item=item, by="n"))
     assert ledger.do(c.RetryWork(item=item, by="n")).code == "value_invalid"
+
+
+@pytest.mark.compatibility
+@pytest.mark.parametrize("state_format", [CHECKED_REPORTS - 1, CHECKED_REPORTS])
+@pytest.mark.parametrize(
+    "build",
+    [trained(steps=4_001), registering(games=33), lambda _: adding(TRAINING, learning_rate=2)],
+)
+def test_checks_begin_exactly_with_their_state_format(state_format, build):
+    ledger = Ledger.bootstrap(state_format)
+    ledger.publish(100)
+    result = ledger.do(build(ledger))
+    is_rejected = isinstance(result, Refused) or any(
+        it.error for it in ledger.state.work.rows.values()
+    )
+    assert is_rejected == (state_format == CHECKED_REPORTS)
+
+
+def test_valid_chunk_cannot_make_its_match_too_long(ledger, bounds):
+    ledger.do(completing(MATCH, match(0, 0, 20))(ledger))
+    report = completing(replace(MATCH, first_opening=20), match(0, 0, 20))(ledger)
+    bounds(reports.__name__, MAX_MATCH_OPENINGS=39)
+    ledger.do(report)
+    assert ledger.state.work.rows[report.item].error.code == "report_invalid"

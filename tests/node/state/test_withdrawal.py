@@ -4,8 +4,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.models.cpu_champions import find_previous_cpu_champion
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
+from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import EvaluationWork, TransferWork
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -256,3 +258,11 @@ def test_node_is_blamed_only_for_a_test_that_it_was_free_to_claim(
     ledger.claim(node="m")
     ledger.do(c.ReleaseWork(item=ledger.add(waiting, target="m")))
     assert ("m" in ledger.state.failures.rows) == is_blamed
+
+
+def test_cpu_title_never_returns_to_a_rolled_back_holder(ledger):
+    for model in (SECOND, FIRST, THIRD):
+        crown(ledger, model, title=CPU_CHAMPION)
+    roll_back(ledger, FIRST)
+    row = ledger.state.configs.rows[CONFIG]
+    assert find_previous_cpu_champion(ledger.state, row).sha256 == SECOND
