@@ -13,6 +13,7 @@ import os
 import signal
 import time
 from collections.abc import Generator, Iterator
+from functools import cache
 from pathlib import Path
 
 import hypothesis
@@ -98,16 +99,21 @@ def _rank(item: pytest.Item) -> tuple[bool, bool]:
     return module.get_closest_marker("extended") is None, _needs_kernels(item)
 
 
+@cache
+def _compile_kernels_once() -> None:
+    from ringrift.train.base.context import JobContext
+    from ringrift.train.runner.precompile import ALL, ON_DEMAND, compile_kernels
+
+    compile_kernels(
+        JobContext(time.monotonic, lambda line: None, lambda: False),
+        time.sleep,
+        (*ALL, *ON_DEMAND),
+    )
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if _needs_kernels(item):
-        from ringrift.train.base.context import JobContext
-        from ringrift.train.runner.precompile import ALL, ON_DEMAND, compile_kernels
-
-        compile_kernels(
-            JobContext(time.monotonic, lambda line: None, lambda: False),
-            time.sleep,
-            (*ALL, *ON_DEMAND),
-        )
+        _compile_kernels_once()
 
 
 @pytest.hookimpl(tryfirst=True)
