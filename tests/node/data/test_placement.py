@@ -12,7 +12,7 @@ from ringrift.node.data.placement import (
     select_for_deletion,
 )
 from ringrift.node.state.files import NeededFile
-from tests.support.node.state.cluster import ledger_with_nodes
+from tests.support.node.state.cluster import ledger_with_nodes, sha
 
 
 def scan(*holders: str, local=frozenset()) -> ReplicaScan:
@@ -42,3 +42,9 @@ def test_scan_counts_the_files_at_risk():
 def test_departed_holders_do_not_crowd_out_a_required_replica(present, is_reported):
     holders = (present + "123456789")[:MAX_HOLDERS]
     assert bool(scan(holders, local={holders}).has) == is_reported
+
+
+def test_replicas_are_spread_over_all_eligible_nodes():
+    placement = ReplicaPlacement.from_state(ledger_with_nodes(*"abc").state, set())
+    targets = {node for number in range(50) for node in placement.choose_targets(sha(number), "n")}
+    assert targets == set("abc")

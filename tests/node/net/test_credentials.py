@@ -4,6 +4,7 @@ import datetime as dt
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -105,3 +106,9 @@ def test_damaged_token_is_rejected(cut: int, flip: int) -> None:
         damaged[flip % len(damaged)] = "!"
     with pytest.raises(TokenFormatError):
         read_token("".join(damaged))
+
+
+def test_panel_key_stays_the_same_across_releases() -> None:
+    """A node that is upgraded while it has a seat must still be able to vote."""
+    credentials = own.Credentials(None, ec.derive_private_key(1, ec.SECP256R1()), [])
+    assert credentials.derive_signing_key().public_key.startswith("fa206d085c914335")

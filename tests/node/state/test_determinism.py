@@ -83,3 +83,10 @@ def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledge
     kept = [kept.result for kept in state.sessions.rows[1].kept]
     refused = sum(isinstance(result, Refused) for result in kept)
     assert 0 < refused < len(kept)
+
+
+def test_recent_digests_are_kept_at_indexes_that_all_nodes_share(bounds) -> None:
+    bounds("ringrift.node.state.state", MARK_EVERY=5, MAX_MARKS=2)
+    ledger = Ledger.bootstrap()
+    digests = {ledger.add(): ledger.state.digest() for _ in range(18)}
+    assert ledger.state.marks == {index: digests[index] for index in (15, 20)}
