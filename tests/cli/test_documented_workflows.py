@@ -31,6 +31,8 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.extended
 
 TIMEOUT_S = 900.0  # The first run may have to compile kernels.
+FAKE_JOBS = {"RINGRIFT_WORKER_COMMAND": f"{sys.executable},{FAKE_JOB},good"}
+"""Spares `doctor` the jobs of the known-answer check, which tests/train/check runs."""
 
 
 @pytest.fixture(autouse=True)
@@ -147,7 +149,10 @@ def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
     assert "selfplay" in first.run("ringrift work list")
     # Not in its home, where the rules would have to be compiled once more.
     data = first.home / ".local" / "share" / "ringrift" / "h100"
-    doctor = ringrift(f"ringrift doctor --json --data {data} --port-offset {first.offset}")
+    doctor = ringrift(
+        f"ringrift doctor --json --data {data} --port-offset {first.offset}",
+        env=os.environ | FAKE_JOBS,
+    )
     assert doctor.returncode in (0, 1) and doctor.stdout, doctor
     found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
     assert "crashed" not in found.values()
@@ -202,7 +207,7 @@ def test_wheel_contains_all_runtime_files(tmp_path: Path) -> None:
     doctor = ringrift(
         f"ringrift doctor --json --data {tmp_path / 'd'} --port-offset {free_offset()}",
         cwd=tmp_path,
-        env=environment,
+        env=environment | FAKE_JOBS,
     )
     found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
     assert "crashed" not in found.values()
