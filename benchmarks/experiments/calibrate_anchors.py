@@ -7,7 +7,7 @@ complete run reproduces `ringrift/builtin/anchors/calibration.jsonl`, except whe
 rounding changes a move. Takes about 12 minutes on one core.
 
 With `--builtin`, play each built-in model against the strongest calibrated anchor instead. Repeat
-that for `ringrift/builtin/anchors/builtin.jsonl` whenever a small board's model is replaced.
+that for `ringrift/builtin/anchors/builtin.jsonl` whenever a built-in model is replaced.
 """
 
 import argparse

@@ -17,7 +17,7 @@ MODEL_CONFIG = "hex8_2p"
 MODEL_SHA256 = "45b9df50caafebae33964622c2dd83463baef0b11b8d766f2b538b50d0a83906"
 CALIBRATION_PATH = DIRECTORY / "anchors" / "calibration.jsonl"
 BUILTIN_MATCHES_PATH = DIRECTORY / "anchors" / "builtin.jsonl"
-"""The small boards' built-in models against an anchor. `lone` is the model's hash."""
+"""The built-in models against an anchor. `lone` is the model's hash."""
 
 ANCHOR_SIMULATIONS = {"anchor-2": 2, "anchor-8": 8, "anchor-32": 32, "anchor-128": 128}
 """Each anchor's simulations per move. A factor of four is worth about 150 Elo with two players."""

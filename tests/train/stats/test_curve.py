@@ -65,7 +65,7 @@ def test_three_models_have_no_slope():
     assert measure_slope(*rate([0, 100, 200])) is None
 
 
-@pytest.mark.parametrize("config", [it.name for it in CONFIGS if it.board in ("hex8", "square8")])
+@pytest.mark.parametrize("config", [it.name for it in CONFIGS])
 def test_packaged_rating_belongs_to_the_builtin_model(config):
     """After replacing a model, run `benchmarks.experiments.calibrate_anchors --builtin`."""
     assert load_builtin_rating(config).sha256 == inspect_model_file(get_model_path(config)).sha256
