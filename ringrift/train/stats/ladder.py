@@ -46,11 +46,11 @@ def load_builtin_rating(config: str) -> BuiltinRating | None:
     return None
 
 
-def find_nearest_anchor(config: str, elo: float) -> str:
-    """Return the player of the ladder, possibly `heuristic-2`, whose rating is nearest to `elo`."""
+def find_nearest_anchor(config: str, elo: float, *, heuristic: bool = True) -> str:
+    """Return the player of the ladder that is rated nearest to `elo`, optionally `heuristic-2`."""
     distances = {
         name: abs(rating.elo - elo)
         for name, rating in load_ladder(config).items()
-        if rating.elo is not None
+        if rating.elo is not None and (heuristic or name != HEURISTIC)
     }
     return min(distances, key=distances.__getitem__)

@@ -97,6 +97,8 @@ def estimate_jointly(
     played = _drop_saturated_matches(played, anchor, known.keys())
     tests = _shrink_tests([match for match in played if match.early])
     fixed = [match for match in played if not match.early]
+    if known:
+        fixed = [_discount_win(match) if match.b == anchor else match for match in fixed]
     usable = list(_bound_one_sided_matches([*tests, *fixed], anchor, known))
 
     def fit(shift: float) -> RatingFit:
@@ -128,6 +130,17 @@ def _drop_saturated_matches(
     earlier = set(takewhile(lambda model: model != first_anchored, (it.a for it in matches)))
     outgrown = connected - earlier
     return [match for match in matches if match.b != heuristic or match.a not in outgrown]
+
+
+def _discount_win(match: Match) -> Match:
+    """Give a lead over the heuristic the error of a test's lead.
+
+    A young model can win 85% against the heuristic, and still rate below it against an anchor.
+    """
+    if _is_one_sided(match):
+        return match
+    lead = math.log(match.opponents * match.wins_a / (match.games - match.wins_a))
+    return _with_lead(match, lead) if lead > 0 else match
 
 
 def _add_inherited_error(rating: Rating, shift: float) -> Rating:

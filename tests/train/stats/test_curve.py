@@ -7,7 +7,7 @@ from ringrift.builtin import get_model_path
 from ringrift.engine.config import CONFIGS
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.stats.curve import Checkpoint, measure_slope, smooth_ratings
-from ringrift.train.stats.ladder import load_builtin_rating
+from ringrift.train.stats.ladder import load_builtin_rating, load_ladder
 from ringrift.train.stats.promotion import expected_win_rate
 from ringrift.train.stats.rating import Match, Rating
 from ringrift.train.stats.selection import estimate_jointly, estimate_ratings
@@ -69,3 +69,17 @@ def test_three_models_have_no_slope():
 def test_packaged_rating_belongs_to_the_builtin_model(config):
     """After replacing a model, run `benchmarks.experiments.calibrate_anchors --builtin`."""
     assert load_builtin_rating(config).sha256 == inspect_model_file(get_model_path(config)).sha256
+
+
+def test_win_over_the_heuristic_is_no_spike_between_anchored_models():
+    results = [
+        (235, "heuristic-2", (20, 20, 0)),
+        (655, "heuristic-2", (0, 5, 15)),
+        (748, "anchor-2", (28, 12, 0)),
+        (2247, "anchor-2", (17, 34, 9)),
+        (5197, "anchor-2", (12, 33, 15)),
+    ]
+    matches = [Match.from_histogram(str(games), name, bins) for games, name, bins in results]
+    fit = estimate_jointly(matches, "heuristic-2", 1200, load_ladder("hex8_2p"))
+    curve = smooth_ratings(fit, [Checkpoint(str(games), games) for games, *_ in results])
+    assert curve[1].elo < curve[2].elo + 50

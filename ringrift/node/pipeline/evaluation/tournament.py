@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.costs import place_matches
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
@@ -169,7 +170,7 @@ def _list_pairings(
         rating = ratings.get(model.sha256)
         if rating is None or model.rolled_back or len(model.matches) >= MAX_MATCHES:
             continue
-        anchor = _choose_anchor(state, model.config, rating)
+        anchor = _choose_anchor(state, model, rating)
         is_current = model.sha256 == state.configs.rows[model.config].champion
         # However precise a rating seems, only a match against a fixed player can confirm it.
         if is_current and _count_rating_openings(model, anchor) < MIN_MATCH_OPENINGS:
@@ -201,15 +202,17 @@ def _list_curve_pairings(
         has_grown = model.games_seen > CURVE_STEP * last.games_seen
         is_due = has_grown or model.at_ms - last.at_ms >= MAX_CURVE_GAP_MS
         if is_due and model.generation > last.generation:
-            anchor = _choose_anchor(state, model.config, ratings[last.sha256])
+            anchor = _choose_anchor(state, last, ratings[last.sha256])
             yield Pairing(_UNRATED_VARIANCE + model.generation, model.sha256, anchor)
 
 
-def _choose_anchor(state: ClusterState, config: str, rating: RatingView) -> str:
+def _choose_anchor(state: ClusterState, model: Model, rating: RatingView) -> str:
     """Return the fixed player against which a game says most about a model."""
     if rating.elo is None or not state.features.rating_anchors:
         return HEURISTIC
-    return find_nearest_anchor(config, rating.elo)
+    # The fit omits a model's matches against the heuristic once it has played an anchor.
+    is_anchored = any(_count_rating_openings(model, name) for name in ANCHOR_SIMULATIONS)
+    return find_nearest_anchor(model.config, rating.elo, heuristic=not is_anchored)
 
 
 def _is_settled(model: Model, rating: RatingView, precision: float) -> bool:

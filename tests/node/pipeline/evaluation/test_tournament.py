@@ -333,3 +333,15 @@ def test_builtin_opponent_needs_no_import() -> None:
     assert result.finals == play_against(weights).finals
     with pytest.raises(ValueError, match="same release"):
         play_against("builtin-000000000000")
+
+
+def test_weak_champion_plays_no_match_that_the_fit_would_omit() -> None:
+    ledger = ledger_with_champions(1)
+    champion = ledger.state.models.rows[sha(10)]
+    ledger.do(
+        tournament.build_rating_match(ledger.state, champion, "anchor-2", 20, SETTINGS, "manual")
+    )
+    claimed = ledger.claim()
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(14, 6, 0)))
+    assert find_nearest_anchor(CONFIG, get_view(ledger, 10).rating.elo) == HEURISTIC
+    assert [it.payload.opponent for it in schedule(ledger)] == ["anchor-2"]
