@@ -50,8 +50,8 @@ def format_policy_loss(job: TrainingView) -> str:
     if loss is None:
         return "not validated"
     if entropy is None:
-        return f"{loss:.3f} (target entropy unknown)"
-    return f"{loss:.3f} (target entropy {entropy:.3f} + {loss - entropy:.3f})"
+        return f"{loss:.3f} (entropy unknown)"
+    return f"{loss:.3f} (entropy {entropy:.3f} + {loss - entropy:.3f})"
 
 
 def compute_guessing_loss(config: str) -> float:

@@ -28,6 +28,8 @@ _BEND_ELO: Final = 100.0
 _VAGUE_ELO: Final = 1000.0
 _SURPRISE: Final = 3.0
 """Standard errors beyond which a jump or a slope is believed, although several were tried."""
+_DROP_SURPRISE: Final = 2.5
+"""The same for a drop, because hiding one costs more than showing a false one."""
 
 
 class Checkpoint(NamedTuple):
@@ -119,13 +121,14 @@ def _smooth_block(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimate
 
 def _allow_jumps(precision: Vector, elos: Vector) -> Vector:
     """Free each outlier and step that the walk cannot explain, so that a real drop stays sharp."""
-    shapes = np.vstack([np.eye(len(elos)), np.tri(len(elos))])
+    shapes = np.vstack([-np.eye(len(elos)), np.tri(len(elos))])  # Positive amounts are drops.
     for _ in elos:
         responses = shapes @ precision
         information = (responses * shapes).sum(axis=1) + _VAGUE_ELO**-2
-        surprises = (responses @ elos) ** 2 / information
+        drops = responses @ elos / np.sqrt(information)
+        surprises = np.maximum(drops / _DROP_SURPRISE, -drops / _SURPRISE)
         worst = int(np.argmax(surprises))
-        if surprises[worst] < _SURPRISE**2:
+        if surprises[worst] < 1:
             break
         precision = precision - np.outer(responses[worst], responses[worst]) / information[worst]
     return precision

@@ -49,6 +49,8 @@ LEAD_ERROR = 0.5
 Real chains of tests overstate gains by a quarter to a half. That error has the same sign in every
 test, so a smaller value would not cover a chain of several.
 """
+CLEAR_LOSS_ERRORS = 2.5
+"""Standard errors below an even score. An equal candidate's test usually stops before that."""
 
 # A candidate's advantage over the champion, in Elo, follows a Student's t distribution. Its heavy
 # tails keep a single regression or breakthrough from widening the prior of its neighbors.
@@ -163,7 +165,20 @@ def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
     posterior = _scale_to_row_maximum(log_posterior)
     advantages = (posterior * means).sum(axis=1) / posterior.sum(axis=1)
     leads: list[float] = (advantages / ELO_PER_NAT).tolist()
-    return [_with_lead(test, lead) for test, lead in zip(tests, leads, strict=True)]
+    return [
+        test if _is_clear_loss(test) else _with_lead(test, lead)
+        for test, lead in zip(tests, leads, strict=True)
+    ]
+
+
+def _is_clear_loss(test: Match) -> bool:
+    """Return whether a test shows a regression, which shrinking would hide.
+
+    No later champion inherits a loser's error, so it needs no correction.
+    """
+    even = 1 / (1 + test.opponents)
+    error = math.sqrt(even * (1 - even) / test.sample_size)
+    return test.wins_a / test.games < even - CLEAR_LOSS_ERRORS * error
 
 
 def _with_lead(test: Match, lead: float) -> Match:

@@ -83,3 +83,12 @@ def test_win_over_the_heuristic_is_no_spike_between_anchored_models():
     fit = estimate_jointly(matches, "heuristic-2", 1200, load_ladder("hex8_2p"))
     curve = smooth_ratings(fit, [Checkpoint(str(games), games) for games, *_ in results])
     assert curve[1].elo < curve[2].elo + 50
+
+
+def test_clearly_lost_test_shows_as_a_drop():
+    matches = [Match.from_histogram("1", "heuristic-2", (25, 50, 25))]
+    matches += [Match.from_histogram(str(n), "1", (50, 100, 50), early=True) for n in range(2, 9)]
+    matches.append(Match.from_histogram("9", "1", (12, 7, 1), early=True))
+    fit = estimate_jointly(matches, "heuristic-2", 1200, None)
+    curve = smooth_ratings(fit, [Checkpoint(str(n), 1000 * n) for n in range(1, 10)])
+    assert curve[-1].elo < curve[-2].elo - 150

@@ -51,9 +51,9 @@ CHAMPION_WEIGHT = 10
 """The value of improving the champion's rating, relative to another model's rating."""
 BACKOFF_MS = {"cancelled": 300_000, "failed": 3_600_000}
 """Pause in a configuration's rating matches after one of them ended without a result."""
-CURVE_STEP = 1.25
+CURVE_STEP = 1.1
 MAX_CURVE_GAP_MS = 12 * 3_600_000
-"""The Elo curve is due a point once the games have grown by a quarter, or after half a day."""
+"""The Elo curve is due a point once the games have grown by a tenth, or after half a day."""
 _REFERENCE_GAMES = 40
 """Pairings are compared by how much a match of this length would reduce the variance."""
 _UNRATED_VARIANCE = 400.0**2

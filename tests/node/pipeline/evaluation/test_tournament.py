@@ -288,7 +288,7 @@ def test_untested_models_are_rated_at_steps_of_games() -> None:
             play(ledger)
         if get_view(ledger, games).smoothed is not None:
             rated.append(games)
-    assert rated == [1000, 1300, 1700]
+    assert rated == [1000, 1200, 1400, 1600]
 
 
 def test_each_configuration_gets_its_own_rating_match() -> None:
