@@ -202,7 +202,7 @@ class LearningRun:
             rotations=done.rotations,
             openings=done.openings,
             finals=done.finals,
-            simulations=work.simulations,
+            simulations=work.budgets[0],
             seconds=done.seconds,
             at_s=self.at_s,
         )
