@@ -39,6 +39,8 @@ UNSTORED_SCOPES = {
 UNSTORED_STRINGS = {
     # Only an event carries it.
     "played on {} since it last passed the known-answer check",
+    # A pattern for names.
+    "builtin-[0-9a-f]{12}",
     # Encoding options.
     "big",
     "deterministic",

@@ -290,6 +290,7 @@ SINCE: dict[str, int] = {
     "RollBack.title": TITLES,
     "RollBack.restored": TITLES,
     "TrainingOutcome.holdout_target_entropy": TARGET_ENTROPY,
+    "TrainingOutcome.track=None": TARGET_ENTROPY,
     "ShardFacts.cost_ms": SHARD_COSTS,
     "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
 }
@@ -326,6 +327,8 @@ def _required_format(value: object) -> int:
         inner = getattr(value, field)
         if inner is not UNSET:
             needed = max(needed, SINCE.get(f"{name}.{field}", 1), _required_format(inner))
+        if inner is None:  # A field can become optional in a later format.
+            needed = max(needed, SINCE.get(f"{name}.{field}=None", 1))
     return max(needed, SINCE.get(name, 1))
 
 

@@ -351,11 +351,6 @@ class TrainingOutcome(
     track: Track | UnsetType | None = UNSET
     holdout_target_entropy: float | UnsetType | None = UNSET
 
-    def __post_init__(self) -> None:
-        # Nodes of format 16 cannot decode the padding, so all others must refuse it too.
-        if self.track is None and self.holdout_target_entropy is UNSET:
-            raise ValueError("track must be a string")
-
     def with_track(self, track: str) -> "TrainingOutcome":
         """Return the outcome for a track. The main track is omitted unless a field follows it."""
         padding = UNSET if self.holdout_target_entropy is UNSET else None

@@ -8,11 +8,15 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
+from msgspec.structs import replace
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.pipeline.limits import list_limit_variants
 from ringrift.node.state import commands as c
+from ringrift.node.state import formats
+from ringrift.node.state.commands import CompleteWork
 from ringrift.node.state.sessions import MAX_SESSIONS_PER_OWNER
+from tests.support.node.state.cluster import sha, training_outcome
 from tests.support.node.state.consumers import consume
 from tests.support.node.state.proposals import (
     TEMPLATES,
@@ -110,3 +114,9 @@ def test_repeated_limit_values_break_nothing(name: str) -> None:
         except Exception as error:
             error.add_note(description)
             raise
+
+
+def test_padding_that_older_nodes_cannot_decode_is_refused():
+    outcome = replace(training_outcome(sha(5)), architecture=None, loss_spikes=0, track=None)
+    with pytest.raises(formats.CommandError):
+        formats.require(CompleteWork(item=1, claim=1, outcome=outcome), formats.TARGET_ENTROPY - 1)

@@ -839,6 +839,11 @@ def builtin_opponent(log: Transcript) -> None:
 
 
 @since(17)
+def impossible_target_entropy(log: Transcript) -> None:
+    log.publish(5, architecture=None, loss_spikes=0, track=None, holdout_target_entropy=-1.0)
+
+
+@since(17)
 def equal_time(log: Transcript) -> None:
     publish(log, A)
     log.do(promote(A, against=None))
