@@ -197,7 +197,7 @@ def test_revoked_host_is_only_erased() -> None:
 
 
 @pytest.mark.parametrize("keep_data", [False, True])
-def test_operator_is_told_what_a_removal_deletes(keep_data: bool) -> None:
+def test_removal_reports_what_it_deletes(keep_data: bool) -> None:
     fleet = World.deployed().open_fleet()
     prompts: list[str] = []
     remove_host(fleet, "x", TeardownOptions(10, keep_data=keep_data), prompts.append)

@@ -186,7 +186,7 @@ def test_failures_of_dead_nodes_and_of_new_items_are_not_blamed_on_the_leader():
 
 
 @pytest.mark.parametrize(("failed", "expected"), [("x", "final"), ("y", "pass")])
-def test_only_healthy_working_nodes_judge_the_leader(failed, expected):
+def test_only_healthy_working_nodes_count_in_a_leader_trial(failed, expected):
     unhealthy = replace(STATUS, problems=(replace(PROBLEM, subject="node", about="y"),))
     finished = replace(STATUS, work=(STATUS.work[0], replace(STATUS.work[1], state="completed")))
     for before, start in (unhealthy, STATUS), (STATUS, finished):

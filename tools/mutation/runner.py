@@ -60,10 +60,10 @@ class MutationRunner:
             for item in session.items
             if (trace := selector.traces.get(item.nodeid))
         }
-        self._judge_all(selector)
+        self._test_mutants(selector)
         return True
 
-    def _judge_all(self, selector: Selector) -> None:
+    def _test_mutants(self, selector: Selector) -> None:
         verdicts: dict[str, Verdict] = {}
         if self.results.exists():
             verdicts = msgspec.json.decode(self.results.read_bytes(), type=dict[str, Verdict])
@@ -72,7 +72,7 @@ class MutationRunner:
             if verdict is None or (self.retry and verdict.status != "killed"):
                 siblings = (each.id for each in self.mutants if each.path == mutant.path)
                 killers = {verdicts[each].test for each in siblings if each in verdicts}
-                verdict = self._judge(mutant, selector.select(mutant, self.budget_s, killers))
+                verdict = self._test_mutant(mutant, selector.select(mutant, self.budget_s, killers))
                 verdicts[mutant.id] = verdict
                 with atomic_write(self.results, durable=False) as file:
                     file.write(msgspec.json.encode(verdicts))
@@ -80,7 +80,7 @@ class MutationRunner:
         counts = Counter(verdicts[mutant.id].status for mutant in self.mutants)
         print(", ".join(f"{count} {status}" for status, count in counts.most_common()))
 
-    def _judge(self, mutant: Mutant, selected: list[str]) -> Verdict:
+    def _test_mutant(self, mutant: Mutant, selected: list[str]) -> Verdict:
         path = Path(mutant.path).resolve()
         mutate = partial(self._patcher.patch, path, mutant.apply(path.read_text()))
         tests = [self._tests[name] for name in selected]

@@ -49,7 +49,7 @@ class CaseJobs:
 
     Attributes:
         answers: The fingerprints of all results so far.
-        stop_at: The number of games or samples after which jobs are told to stop.
+        stop_at: The number of games or samples after which jobs stop.
         next_model: The model that a reloadable job is asked to switch to.
     """
 

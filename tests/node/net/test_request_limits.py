@@ -145,6 +145,6 @@ async def test_each_member_has_its_own_request_slots(peer_port, nursery, autojum
         (OPERATOR, False, "operator", True),
     ],
 )
-def test_caller_is_told_its_permissions(subject, privileged, role, is_allowed):
+def test_caller_receives_its_permissions(subject, privileged, role, is_allowed):
     view = access.describe_access(make_closed_cluster().state, subject, privileged=privileged)
     assert (view.role, view.actions, view.logs) == (role, is_allowed, is_allowed)

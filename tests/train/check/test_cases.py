@@ -1,4 +1,4 @@
-"""The release check has a case for everything that a cluster runs, and judges each separately."""
+"""The release check has a case for everything that a cluster runs, and checks each separately."""
 
 from types import SimpleNamespace
 from typing import Literal, get_args, get_origin

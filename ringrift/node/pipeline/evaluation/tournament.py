@@ -210,7 +210,7 @@ def _choose_anchor(state: ClusterState, model: Model, rating: RatingView) -> str
     """Return the fixed player against which a game says most about a model."""
     if rating.elo is None or not state.features.rating_anchors:
         return HEURISTIC
-    # The fit omits a model's matches against the heuristic once it has played an anchor.
+    # Ratings omit a model's matches against the heuristic once it has played an anchor.
     is_anchored = any(_count_rating_openings(model, name) for name in ANCHOR_SIMULATIONS)
     return find_nearest_anchor(model.config, rating.elo, heuristic=not is_anchored)
 

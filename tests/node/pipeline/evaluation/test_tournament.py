@@ -335,7 +335,7 @@ def test_builtin_opponent_needs_no_import() -> None:
         play_against("builtin-000000000000")
 
 
-def test_weak_champion_plays_no_match_that_the_fit_would_omit() -> None:
+def test_weak_champion_plays_no_match_that_ratings_would_omit() -> None:
     ledger = ledger_with_champions(1)
     champion = ledger.state.models.rows[sha(10)]
     ledger.do(
