@@ -80,16 +80,10 @@ def _measure_simulation_rate(state: ClusterState, config: str) -> float:
 
 
 def _convert_to_scale(simulation_rate: float, settings: PipelineSettings) -> int:
+    """Return a throughput as a multiple of the base rate, rounded down to a power of two."""
     decisions = simulation_rate / (settings.full_simulations * settings.full_fraction)
     ratio = decisions / BASE_DECISIONS_PER_S
     return min(MAX_SCALE, 1 << max(0, int(ratio).bit_length() - 1))
-
-
-def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """Return the throughput as a multiple of the base rate, rounded down to a power of two."""
-    if not _is_enabled(state, settings):
-        return 1
-    return _convert_to_scale(_measure_simulation_rate(state, config), settings)
 
 
 def measure_training_capacity(state: ClusterState, config: str) -> float | None:

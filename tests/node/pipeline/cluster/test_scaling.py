@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.cluster.scaling import measure_scale
+from ringrift.node.pipeline.cluster.scaling import scale_settings
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import RegisterShard
 from ringrift.wire.job import ShardQuality
@@ -19,4 +19,7 @@ def test_scale_does_not_depend_on_the_shard_size(interval_ms):
         quality = ShardQuality(12, 0.5, 0)
         facts = replace(shard(number), full_rows=rows, decisions=rows, quality=quality)
         ledger.do(RegisterShard(item=1, claim=1, shard=facts))
-    assert measure_scale(ledger.state, CONFIG, PipelineSettings(full_fraction=1.0)) == 8
+    settings = PipelineSettings(full_fraction=1.0)
+    scaled = scale_settings(ledger.state, CONFIG, settings)
+    assert scaled.full_simulations == 2 * settings.full_simulations
+    assert scaled.games_per_shard == 4 * settings.games_per_shard

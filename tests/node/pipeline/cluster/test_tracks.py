@@ -5,7 +5,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.cluster.scaling import measure_scale, scale_settings
+from ringrift.node.pipeline.cluster.scaling import scale_settings
 from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -196,7 +196,6 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_
         cluster.play(
             games=10_000, full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0)
         )
-    assert measure_scale(cluster.state, CONFIG, settings) == scale
     scaled, search = scale_settings(cluster.state, CONFIG, settings), {8: 2, 64: 4}.get(scale, 1)
     assert scaled.full_simulations == 12 * search
     assert scaled.fit_most_rows == 40_000 * scale // search
