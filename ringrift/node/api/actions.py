@@ -41,6 +41,7 @@ from ringrift.node.state.results import Done, Queued, Refused, format_result_mes
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, payload_kind
+from ringrift.train.base.header import read_lookahead_version
 from ringrift.wire import actions
 from ringrift.wire.actions import (
     ActionReply,
@@ -183,7 +184,14 @@ class ActionHandler:
         if self.store_file is not None:
             await self.store_file(model.path, model.sha256)
         if model.sha256 not in self.state().models.rows:
-            request = ImportNetwork(config, model.sha256, builtin.NAME, model.parent, outlook=True)
+            request = ImportNetwork(
+                config,
+                model.sha256,
+                builtin.NAME,
+                model.parent,
+                outlook=True,
+                lookahead_version=2 if read_lookahead_version(model.path) == 2 else msgspec.UNSET,
+            )
             await self.act(request, member)
 
     async def _await_format(self) -> None:
