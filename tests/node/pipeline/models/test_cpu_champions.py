@@ -5,7 +5,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation.matches import find_opponent
+from ringrift.node.pipeline.evaluation.matches import build_evaluation_item, find_opponent
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.node.pipeline.models.ratings import collect_matches
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -193,6 +193,14 @@ def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, ex
     assert get_cpu_champion(cluster) == candidate
     rated = collect_matches([cluster.state.models.rows[candidate]])
     assert len(rated) == (2 if network == "scout" else 1)
+
+
+def test_timeout_grows_with_the_deeper_search_of_equal_time():
+    def get_timeout_s(simulations):
+        work = EvaluationWork("a" * 64, "b" * 64, 20, simulations)
+        return build_evaluation_item(CONFIG, work, SETTINGS, 1.0).timeout_s
+
+    assert get_timeout_s(EqualTime(32, 64)) == 2 * get_timeout_s(32) == 2 * get_timeout_s(8)
 
 
 def test_faster_candidate_gets_the_larger_budget():
