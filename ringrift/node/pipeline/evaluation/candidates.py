@@ -272,7 +272,8 @@ def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
 def _allows_second_test(state: ClusterState, first: EvidenceSource) -> bool:
     """Return whether a later candidate is tested beside a track's first.
 
-    A small gain of a GPU model can take hours to prove, and must not hold up a large one.
+    A small gain of a GPU model can take hours to prove, and must not hold up a large one. Doing so
+    for small models too, and pausing the older test, did not shorten the longest simulated waits.
     """
     return is_gpu_model(state, first.model) and first.count_undecided_games() >= LONG_TEST_GAMES
 
