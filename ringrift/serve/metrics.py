@@ -1,4 +1,4 @@
-"""The move server's Prometheus metrics. docs/guides/serving.md describes them."""
+"""The move server's Prometheus metrics. docs/reference/metrics.md is generated from them."""
 
 from collections.abc import Callable
 from itertools import product
@@ -12,6 +12,7 @@ from prometheus_client import (
     generate_latest,
 )
 
+from ringrift.node.api.metric_catalog import MetricSpec
 from ringrift.serve.messages import ModelStatus
 from ringrift.serve.pool import WorkerPool
 
@@ -29,6 +30,26 @@ MOVE_ROUTES = ("/move", "/ai/move")
 _ERROR_STATUSES = (400, 401, 403, 408, 413, 422, 429, 499, 500, 503)
 _BUCKETS_S = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2, 3, 4, 5, 10, 30)
 
+PREFIX = "ringrift_serve_"
+COUNTERS = {
+    "requests": MetricSpec("Answered requests", ("route", "status")),
+    "null_moves": MetricSpec("Move requests of the web game that got no move", ("reason",)),
+    "empty_evaluations": MetricSpec("Evaluations of positions that no model plays"),
+    "shortened_searches": MetricSpec("Searches that the time limit ended early"),
+    "memory_limited_searches": MetricSpec("Searches whose budget the memory limit reduced"),
+    "dropped_connections": MetricSpec("Connections closed at the limit, which follows --max-queue"),
+    "worker_restarts": MetricSpec("Workers that have failed"),
+}
+GAUGES = {
+    "queued_requests": MetricSpec("Requests that wait for a worker"),
+    "workers": MetricSpec("Workers that can answer requests"),
+    "model_stale": MetricSpec("1 while a model is not being updated", ("config",)),
+    "start_time_seconds": MetricSpec("When the server started"),
+}
+HISTOGRAMS = {
+    "request_duration_seconds": MetricSpec("Response time, including the queue", ("route",)),
+}
+
 
 class ServeMetrics:
     """Counts requests, and reads the state of the pool and the models on each scrape."""
@@ -40,38 +61,19 @@ class ServeMetrics:
         self._pool = pool
         self._describe_models = describe_models
         self._registry = CollectorRegistry()
-        self._requests = self._add_counter("requests", "Answered requests.", "route", "status")
-        self._durations = Histogram(
-            "ringrift_serve_request_duration_seconds",
-            "Time to answer a request, including the queue.",
-            ("route",),
-            buckets=_BUCKETS_S,
-            registry=self._registry,
-        )
-        self.null_moves = self._add_counter(
-            "null_moves", "Move requests of the web game that got no move.", "reason"
-        )
-        self.empty_evaluations = self._add_counter(
-            "empty_evaluations", "Evaluations of positions that no model plays."
-        )
-        self.shortened_searches = self._add_counter(
-            "shortened_searches",
-            "Searches that the time limit ended before they had used their budget.",
-        )
-        self.memory_limited_searches = self._add_counter(
-            "memory_limited_searches", "Searches whose budget the memory limit reduced."
-        )
-        self.dropped_connections = self._add_counter(
-            "dropped_connections", "Connections that were closed at the connection limit."
-        )
-        self._worker_restarts = self._add_counter("worker_restarts", "Workers that have failed.")
+        self._requests = self._add_counter("requests")
+        self._durations = self._add_histogram("request_duration_seconds")
+        self.null_moves = self._add_counter("null_moves")
+        self.empty_evaluations = self._add_counter("empty_evaluations")
+        self.shortened_searches = self._add_counter("shortened_searches")
+        self.memory_limited_searches = self._add_counter("memory_limited_searches")
+        self.dropped_connections = self._add_counter("dropped_connections")
+        self._worker_restarts = self._add_counter("worker_restarts")
         self._counted_restarts = 0
-        self._queued = self._add_gauge("queued_requests", "Requests that wait for a worker.")
-        self._workers = self._add_gauge("workers", "Workers that can answer requests.")
-        self._stale = self._add_gauge(
-            "model_stale", "Whether a newer model may exist than the one that answers.", "config"
-        )
-        self._add_gauge("start_time_seconds", "When the server started.").set_to_current_time()
+        self._queued = self._add_gauge("queued_requests")
+        self._workers = self._add_gauge("workers")
+        self._stale = self._add_gauge("model_stale")
+        self._add_gauge("start_time_seconds").set_to_current_time()
         # `increase` misses the first value of a new series.
         for reason in NULL_MOVE_REASONS:
             self.null_moves.labels(reason)
@@ -92,8 +94,20 @@ class ServeMetrics:
                 self._stale.labels(status.model.config).set(status.stale)
         return generate_latest(self._registry)
 
-    def _add_counter(self, name: str, description: str, *labels: str) -> Counter:
-        return Counter(f"ringrift_serve_{name}", description, labels, registry=self._registry)
+    def _add_counter(self, name: str) -> Counter:
+        spec = COUNTERS[name]
+        return Counter(PREFIX + name, spec.description, spec.labels, registry=self._registry)
 
-    def _add_gauge(self, name: str, description: str, *labels: str) -> Gauge:
-        return Gauge(f"ringrift_serve_{name}", description, labels, registry=self._registry)
+    def _add_gauge(self, name: str) -> Gauge:
+        spec = GAUGES[name]
+        return Gauge(PREFIX + name, spec.description, spec.labels, registry=self._registry)
+
+    def _add_histogram(self, name: str) -> Histogram:
+        spec = HISTOGRAMS[name]
+        return Histogram(
+            PREFIX + name,
+            spec.description,
+            spec.labels,
+            buckets=_BUCKETS_S,
+            registry=self._registry,
+        )

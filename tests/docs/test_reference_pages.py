@@ -17,6 +17,7 @@ import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.net import access
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.serve import metrics as serve_metrics
 from ringrift.wire import pairing
 from tests.support.cli import ringrift as run_cli
 from tests.support.manual import PACKAGE, read_reference, read_source
@@ -108,6 +109,8 @@ def test_every_event_is_documented():
 
 def test_every_metric_is_documented():
     names = re.findall(r'"(ringrift_\w+)"', read_source(PACKAGE / "node/api"))
+    for group in (serve_metrics.COUNTERS, serve_metrics.GAUGES, serve_metrics.HISTOGRAMS):
+        names += [serve_metrics.PREFIX + name for name in group]
     documented = find_row_names(read_reference("metrics.md"))
     assert {name.removesuffix("_total") for name in documented} == set(names)
 
