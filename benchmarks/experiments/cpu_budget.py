@@ -40,7 +40,7 @@ OPPONENT = "heuristic-3"
 LEVEL = 7
 FIRST_EXPORT_S = 75
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
-POLL_INTERVAL_S = 2.0
+POLL_INTERVAL_S = 5.0
 VARIABLES = {
     "RINGRIFT_WORKER_SLOTS": "1",
     "RINGRIFT_PEERS_LISTEN": "127.0.0.1",
@@ -54,6 +54,7 @@ class Progress(msgspec.Struct):
 
     cpu_s: dict[str, float] = {}
     games: int = 0
+    games_at_export: dict[int, int] = {}
 
     @property
     def total_cpu_s(self) -> float:
@@ -116,6 +117,7 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
                     counted[status.pid] += used_s
                     progress.cpu_s[kind] = progress.cpu_s.get(kind, 0.0) + used_s
                     progress.games = status.configs[0].games
+                    progress.games_at_export[time_s] = progress.games
                     with atomic_write(saved) as file:
                         file.write(msgspec.json.encode(progress))
                     if progress.total_cpu_s >= time_s and (model := status.configs[0].generator):

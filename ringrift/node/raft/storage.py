@@ -7,6 +7,13 @@
 The vote file holds the hard state, which must be durable before any message depends on it. A node
 that lost this file could vote twice in one term, so a log without a vote file is rejected.
 
+These rules make a crash at any point recoverable:
+
+- A new cluster writes its vote file before entry 1.
+- A new segment starts only after the previous one is synced.
+- A truncation is first recorded in the vote file, so that it is not mistaken for corruption.
+- A snapshot is read back before it replaces anything.
+
 All calls block and must not run concurrently. After a `DiskFullError`, the same call can be retried
 once there is free space; completed steps are not repeated. After any other error the disk state is
 unknown and the process must exit.

@@ -1,4 +1,4 @@
-"""Check that a fleet of any shape makes progress. docs/internals/simulation.md lists the rules."""
+"""Check that a fleet of any shape makes progress. tests/node/sim/README.md lists the rules."""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
