@@ -1,5 +1,6 @@
 """Connection setup and transport errors, shared by `Client` and `AsyncClient`."""
 
+import ssl
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -44,9 +45,11 @@ def create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
 
 
 def _build_transport_options(address: Address) -> dict[str, Any]:
-    uds = str(address) if isinstance(address, Path) else None
+    if isinstance(address, Path):
+        # A socket never uses TLS, and loading the default CA bundle would take 30 ms.
+        return {"uds": str(address), "verify": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}
     # Ignore the environment, so that a stale SSL_CERT_FILE cannot break local connections.
-    return {"uds": uds, "trust_env": False}
+    return {"trust_env": False}
 
 
 async def run_in_thread(function: Callable[[], T]) -> T:
