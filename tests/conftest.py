@@ -80,6 +80,18 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    # Every other worker starts at the far end, so that each compiles only half of the bytecode.
+    report = yield
+    worker = os.environ.get("PYTEST_XDIST_WORKER", "gw0")
+    if isinstance(collector, pytest.Directory) and int(worker.removeprefix("gw")) % 2:
+        report.result.reverse()
+    return report
+
+
 def _is_coroutine(item: pytest.Function) -> bool:
     hypothesis_wrapped = getattr(item.obj, "hypothesis", None)
     function = hypothesis_wrapped.inner_test if hypothesis_wrapped else item.obj
@@ -90,13 +102,13 @@ def _needs_kernels(item: pytest.Item) -> bool:
     return item.path.relative_to(Path(__file__).parent).parts[0] not in DIRECTORIES_WITHOUT_KERNELS
 
 
-def _rank(item: pytest.Item) -> tuple[bool, bool]:
+def _rank(item: pytest.Item) -> tuple[bool, bool, Path]:
     """Order tests so that no core is idle at the end of a run.
 
     Files that are `extended` as a whole take longest, so they start first.
     """
     module = item.getparent(pytest.Module)
-    return module.get_closest_marker("extended") is None, _needs_kernels(item)
+    return module.get_closest_marker("extended") is None, _needs_kernels(item), item.path
 
 
 @cache
@@ -109,6 +121,7 @@ def _compile_kernels_once() -> None:
         time.sleep,
         (*ALL, *ON_DEMAND),
     )
+    gc.freeze()  # Compiling undoes the freeze of `pytest_collection`.
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

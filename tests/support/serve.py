@@ -2,6 +2,7 @@
 
 import threading
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import httpx
 import trio
@@ -22,7 +23,8 @@ class ThreadWorker:
     """The real searcher with small models. It waits while `gate` is held."""
 
     def __init__(self, configs, gate):
-        self._searcher = Searcher(LIMITS)
+        with mock.patch("gc.collect"):  # It would scan the objects of every earlier test.
+            self._searcher = Searcher(LIMITS)
         self._searcher.models = {config: get_model(config) for config in configs}
         self._gate = gate
 

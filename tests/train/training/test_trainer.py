@@ -38,6 +38,8 @@ from tests.support.replacing import ConstantPatcher
 
 MakeShard = Callable[..., ShardFile]
 HEX8 = Config.parse("hex8_2p")
+CHANNELS = 32
+"""The width of `scout`. Any other needs its own kernels."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -62,7 +64,7 @@ def exports(tmp_path_factory: pytest.TempPathFactory) -> str:
 @pytest.fixture
 def small_parent(tmp_path: Path) -> Weights:
     """Return a small model. Training keeps the parent's architecture."""
-    network = initial_network(HEX8, seed=1, blocks=1, channels=16)
+    network = initial_network(HEX8, seed=1, blocks=1, channels=CHANNELS)
     # Give batch normalization non-default statistics, which training must preserve.
     network.train()
     with torch.no_grad():
@@ -326,7 +328,7 @@ def test_out_of_memory_splits_step_into_micro_batches(
 
 
 def test_non_finite_loss_fails_job(job: MakeJob, tmp_path: Path):
-    network = initial_network(HEX8, seed=1, blocks=1, channels=16)
+    network = initial_network(HEX8, seed=1, blocks=1, channels=CHANNELS)
     with torch.no_grad():
         network.policy.weight.fill_(3e38)
     info = WeightsInfo(
