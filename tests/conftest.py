@@ -49,6 +49,7 @@ structlog.configure(
     ]
 )
 
+MAX_ID_LENGTH = 1000
 DIRECTORIES_WITHOUT_KERNELS = frozenset(
     {"base", "capacity", "client", "connection", "deploy", "learn", "node", "tools", "tui"}
 )
@@ -90,6 +91,13 @@ def pytest_make_collect_report(
     if isinstance(collector, pytest.Directory) and int(worker.removeprefix("gw")) % 2:
         report.result.reverse()
     return report
+
+
+def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
+    # Some inputs have megabytes, which every report of their test would repeat.
+    if isinstance(val, str | bytes) and len(val) > MAX_ID_LENGTH:
+        return f"long {argname}"
+    return None
 
 
 def _is_coroutine(item: pytest.Function) -> bool:

@@ -36,6 +36,7 @@ def test_unpickled_game_keeps_its_rules_and_needs_no_new_kernels():
     assert pickle.loads(pickle.dumps(game)).tables is game.tables
 
 
+@pytest.mark.extended
 def test_only_one_thread_can_play_a_move():
     def play(game: Game, move: str) -> bool:
         try:
@@ -64,6 +65,7 @@ def test_wrong_type_names_the_parameter(call, message):
         call()
 
 
+@pytest.mark.extended
 def test_notebook_values_are_converted(caller, monkeypatch):
     model, game = caller.create("Model"), Game.new(Config("hex8", 2.0))
     move = game.legal()[7]
@@ -76,6 +78,7 @@ def test_notebook_values_are_converted(caller, monkeypatch):
     assert (evaluator.evaluate(planes.astype(float))[0] == evaluator.evaluate(planes)[0]).all()
 
 
+@pytest.mark.extended
 def test_evaluator_on_a_gpu_leaves_tf32_alone(torch_caller):
     with simulate_cuda(capability=(8, 0)):
         evaluator = Evaluator(torch_caller.arguments["network"], "float32", "cuda", graphs=False)
@@ -120,6 +123,7 @@ def test_forked_clients_receive_their_own_responses(directory):
     assert [child.exitcode for child in children] == [0] * 4
 
 
+@pytest.mark.extended
 def test_async_client_rejects_a_second_event_loop(directory):
     client = AsyncClient(directory / "node.sock")
     with asyncio.Runner() as runner:

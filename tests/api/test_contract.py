@@ -44,6 +44,7 @@ TORCH_CALLS = [
 forks_with_threads = pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [it for it in CALLS if it not in RESULT_CLASSES | RANDOM_CALLS])
 def test_call_accepts_numpy_scalars_strings_and_iterators(name, caller):
     assert caller.call(name, loosen) == caller.call(name)
@@ -64,6 +65,7 @@ def test_functions_can_be_pickled():
         assert pickle.loads(pickle.dumps(function)) is function
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", CLASSES)
 def test_copy_behaves_like_the_original(name, caller):
     with closing_clients(caller.create(name)) as original:

@@ -109,6 +109,7 @@ def test_write_survives_power_loss_whole_or_not_at_all(tmp_path, power):
     assert (power.copy_durable_state() / "file").read_bytes() == b"new"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_terminated_writer_cleans_up(tmp_path, number):
     assert interrupt_writer(tmp_path / "out", number) == 128 + number

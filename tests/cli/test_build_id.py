@@ -115,6 +115,7 @@ def test_distribution_records_the_commit(checkout, tmp_path, targets):
     assert git(checkout, "status", "--porcelain") == ""
 
 
+@pytest.mark.extended
 def test_build_outside_a_repository_has_an_unknown_commit(checkout, tmp_path):
     shutil.rmtree(checkout / ".git")
     installed = build_and_unpack(checkout, "wheel", tmp_path / "wheel")

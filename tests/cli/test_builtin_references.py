@@ -70,6 +70,7 @@ def test_export_copies_the_file_and_does_not_overwrite():
     assert ringrift("models", "export", "hex8_4p:builtin").returncode == 2
 
 
+@pytest.mark.extended
 def test_import_accepts_the_reference():
     result = run_json("import", "--dry-run", "builtin", "square8_2p:builtin")
     assert (result["files"], result["errors"]) == (2, [])
@@ -95,6 +96,7 @@ def test_play_takes_the_configuration_from_the_other_seats(references, seats, co
     assert {model.config for model in models.values()} == {config}
 
 
+@pytest.mark.extended
 def test_play_runs_a_game(instead):
     instead(read_input_lines, lambda file: iter(()))
     done = ringrift("play", "--seats", "builtin,random", "--simulations", "1", "--seed", "1")
@@ -102,6 +104,7 @@ def test_play_runs_a_game(instead):
     assert "Seat 1 (builtin) won" in done.stdout
 
 
+@pytest.mark.extended
 def test_level_selects_the_builtin_opponent_and_steps_through_the_levels(instead):
     instead(read_input_lines, lambda file: iter((">", "r")))
     done = ringrift("play", "--level", "2", "--config", "square8_3p")
@@ -116,6 +119,7 @@ def test_level_needs_a_model_and_no_other_budget(other):
     assert "--level" in done.stderr
 
 
+@pytest.mark.extended
 def test_python_api_and_server_load_it_without_a_node():
     model = package.load_model("builtin", data="no-node")
     game = model.new_game()

@@ -85,6 +85,7 @@ def test_every_command_and_option_has_help() -> None:
                 )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -154,6 +155,7 @@ def test_missing_node_error_suggests_starting_one(data: Path, subcommand: tuple[
     assert f"{data}/node.sock" in message and "`ringrift up`" in message
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("subcommand", ["status", "node", "up", "doctor"])
 def test_empty_data_option_is_rejected(tmp_path: Path, subcommand: str) -> None:
     done = subprocess.run(
@@ -256,6 +258,7 @@ def test_events_follow_runs_until_interrupted(node: FakeNode, data: Path) -> Non
         assert process.wait(TIMEOUT_S) == 130
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "request_"),
     [
@@ -477,6 +480,7 @@ def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
     assert process.returncode == 0
 
 
+@pytest.mark.extended
 def test_init_repeats_the_profile_in_its_next_steps(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.support.processes import open_process
 
 QUIET_FOLLOWER = """
@@ -14,6 +16,7 @@ time.sleep(600)
 """
 
 
+@pytest.mark.extended
 def test_quiet_follower_exits_when_its_reader_does():
     with open_process([sys.executable, "-c", QUIET_FOLLOWER], stdout=subprocess.PIPE) as process:
         try:

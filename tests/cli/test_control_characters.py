@@ -62,6 +62,7 @@ def test_filtering_json_equals_filtering_each_string():
             assert msgspec.json.decode(sanitize_json(document)) == {clean: clean}
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_text_screens_have_no_control_characters(socket):
     async with AsyncClient(socket) as client:

@@ -4,7 +4,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 
+
+@pytest.mark.extended
 def test_selfplay_names_the_deleted_working_directory(tmp_path: Path) -> None:
     script = "import os; from ringrift.cli.main import main; os.rmdir(os.getcwd()); main()"
     command = [sys.executable, "-P", "-c", script, "selfplay", "hex8_2p"]

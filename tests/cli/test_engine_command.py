@@ -38,6 +38,7 @@ def _write(path: Path, game: dict[str, Any]) -> str:
     return str(path)
 
 
+@pytest.mark.extended
 def test_verify_accepts_valid_games_and_vectors(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -75,6 +76,7 @@ def test_verify_accepts_a_reformatted_game(
     assert load(path).moves == tuple(step["m"] for step in game["steps"])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "message"),
     [
@@ -136,6 +138,7 @@ def test_show_rejects_an_invalid_state(capsys: pytest.CaptureFixture[str]) -> No
     assert "state field p" in capsys.readouterr().err
 
 
+@pytest.mark.extended
 def test_importing_the_command_is_cheap() -> None:
     code = (
         "import sys, ringrift.cli.engine; "

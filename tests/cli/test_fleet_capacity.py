@@ -117,6 +117,7 @@ def test_spending_survives_restarts(reports: list[FleetReport], monkeypatch) -> 
     assert (scale()["spent"], scale()["reserved"], list(Path("jobs").iterdir())) == (1, 0, [])
 
 
+@pytest.mark.extended
 def test_invalid_edit_keeps_the_previous_settings(reports, monkeypatch) -> None:
     edits = ["target = ", POOL.replace("cpu", "other"), POOL.replace("= 2", "= 3")]
 
@@ -132,6 +133,7 @@ def test_invalid_edit_keeps_the_previous_settings(reports, monkeypatch) -> None:
     assert result.returncode == 130
 
 
+@pytest.mark.extended
 def test_second_autoscaler_is_refused() -> None:
     with lock_ledger(Path("state/ledger.json")):
         assert fleet("scale", "pool.toml", "--apply", "--once").returncode == 2
@@ -139,6 +141,7 @@ def test_second_autoscaler_is_refused() -> None:
     assert not Path("queue").read_text()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("content", ["", "{}", '{"pool":"x","id":"1","settled":0,"launches":[]}'])
 def test_unusable_ledger_is_never_reset(content: str) -> None:
     Path("state").mkdir()
@@ -147,6 +150,7 @@ def test_unusable_ledger_is_never_reset(content: str) -> None:
     assert (Path("state/ledger.json").read_text(), Path("queue").read_text()) == (content, "")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("change", [{"leader_id": None}, {"cluster": "another"}])
 def test_workers_are_kept_while_their_cluster_is_unavailable(node, reports, change) -> None:
     scale("--apply", "--once")

@@ -41,6 +41,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.extended
 def test_paths_and_secrets_are_sent_as_data(home: Path) -> None:
     directory = "a b; $(touch injected) 'c'"
     release = home / directory / "releases" / "one"
@@ -91,6 +92,7 @@ def test_silent_host_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
         transport.call("inspect", {}, 60)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command", ["status", "deploy", "restart down", "finalize", "stop", "remove down", "destroy"]
 )
@@ -102,6 +104,7 @@ def test_unreachable_host_is_reported(command: str) -> None:
     assert "No route to host" in ringrift("fleet", *command.split()).stdout
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     [

@@ -98,6 +98,7 @@ def stored_hashes(data: Path) -> set[str]:
     return BlobStore(data / "blobs").hashes()
 
 
+@pytest.mark.extended
 def test_imported_files_are_stored_and_registered(
     node: FakeNode, data: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -160,6 +161,7 @@ def test_valid_files_are_imported_despite_invalid_ones(
     assert len(node.actions) == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("status", "code"), [(409, 2), (503, 1)])
 def test_rejected_file_is_removed_from_the_store(
     node: FakeNode, data: Path, capsys: pytest.CaptureFixture[str], status: int, code: int
@@ -241,6 +243,7 @@ def test_games_are_deduplicated_across_runs_with_the_same_id(
     assert stored_hashes(data) == set(ledger.state.shards.rows)
 
 
+@pytest.mark.extended
 def test_colliding_run_id_is_reassigned_once_and_printed(node, data, tmp_path, capsys):
     others = [write_subset(tmp_path, [n + 1], first=n, full_simulations=99) for n in range(2)]
     assert run_import(write_subset(tmp_path, [0]), data=data) == 0
@@ -251,6 +254,7 @@ def test_colliding_run_id_is_reassigned_once_and_printed(node, data, tmp_path, c
     assert second in output and "attic" in output
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("retired", [True, False])
 def test_games_are_rejected_if_they_cannot_be_checked_for_duplicates(
     node, data, ledger, tmp_path, retired
@@ -348,6 +352,7 @@ def test_same_games_in_other_files_and_formats_are_imported_once(
     assert (total_games(ledger), len(node.actions)) == (10, 1)
 
 
+@pytest.mark.extended
 def test_records_of_registered_selfplay_games_are_duplicates(node, data, tmp_path):
     moves = [*read_shard(SHARD)[1][0].moves]
     start = trace.new_start("hex8_2p", swap=False)
@@ -357,6 +362,7 @@ def test_records_of_registered_selfplay_games_are_duplicates(node, data, tmp_pat
     assert (code, counts["imported"], counts["duplicate"]) == (0, 0, 1)
 
 
+@pytest.mark.extended
 def test_dry_run_needs_no_node_and_writes_nothing(data, games, tmp_path):
     path = write_jsonl(tmp_path / "games", [*games, games[0]])
     code, counts = import_json(path, SHARD, "--dry-run", data=data)
@@ -364,6 +370,7 @@ def test_dry_run_needs_no_node_and_writes_nothing(data, games, tmp_path):
     assert not any(data.iterdir())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("write", [write_jsonl, write_database])
 def test_interrupted_import_resumes_at_the_next_game(
     node, data, ledger, games, tmp_path, replayed, monkeypatch, write
@@ -381,6 +388,7 @@ def test_interrupted_import_resumes_at_the_next_game(
     assert (code, counts["resumed"], total_games(ledger), len(replayed)) == (0, 4, 10, 10)
 
 
+@pytest.mark.extended
 def test_import_resumes_from_its_checkpoint_after_a_lost_reply(
     node, data, ledger, games, tmp_path, replayed, monkeypatch
 ):
@@ -404,6 +412,7 @@ def test_changed_file_is_read_again(node, data, ledger, games, tmp_path):
     assert total_games(ledger) == 10
 
 
+@pytest.mark.extended
 def test_games_are_imported_once_their_configuration_is_added(node, data, ledger, games, tmp_path):
     path = write_jsonl(tmp_path / "games", [*play_games("square8_3p", 2, seed=1), *games])
     code, counts = import_json(path, data=data)
@@ -498,6 +507,7 @@ def test_import_waits_for_free_inodes(node, data, monkeypatch):
     assert run_import(SHARD, data=data) == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("preset", "version", "declared"),
     [("tiny", 1, (UNSET, UNSET)), ("scout", 1, (True, UNSET)), ("scout", 2, (True, 2))],

@@ -92,6 +92,7 @@ def make_standalone(data: Path) -> None:
     write_identity(NodePaths(data), Identity("alone", "cd" * 16, 1))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("setup", ["init", "join", "restore"])
 @pytest.mark.parametrize("profile", ["laptop", "voter"])
 def test_member_is_found_with_any_profile(cluster, root, started, setup, profile):
@@ -123,6 +124,7 @@ def test_new_profile_does_not_silently_abandon_a_standalone_run(root, started):
     assert str(root / "laptop") in started.pop()
 
 
+@pytest.mark.extended
 def test_several_memberships_are_ambiguous(cluster, root, started):
     ringrift("init", "--profile", "voter")
     ringrift("join", cluster.text, "--profile", "h100")
@@ -131,6 +133,7 @@ def test_several_memberships_are_ambiguous(cluster, root, started):
     assert str(root / "voter") in started.pop()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("failure", ["missing", "malformed", "option", "refused", "unreachable"])
 def test_failed_join_blocks_cluster_creation_until_its_marker_is_removed(cluster, started, failure):
     cluster.failures = [RefusedError("used", 403) if failure == "refused" else NotRunningError("")]
@@ -152,6 +155,7 @@ def test_failed_join_leaves_an_existing_node_usable(cluster, root):
     assert read_identity(NodePaths(root / "laptop")).node_id == "alone"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_join_archives_a_standalone_run(cluster, root, monkeypatch, is_interrupted):
     paths = NodePaths(shutil.copytree(ROOT / "tests/released/laptop", root / "h100"))
@@ -232,6 +236,7 @@ def test_backoff_is_jittered_capped_and_ends_on_rejection(cluster):
     assert delays[0] < 1 < delays[-1] and max(delays) <= enrollment.MAX_BACKOFF_S
 
 
+@pytest.mark.extended
 def test_member_does_not_join_twice_or_switch_clusters(cluster):
     Path("token").write_text(cluster.text)
     Path("foreign").write_text(FakeCluster().text)
@@ -244,6 +249,7 @@ def test_member_does_not_join_twice_or_switch_clusters(cluster):
     assert cluster.requests == 1
 
 
+@pytest.mark.extended
 def test_interrupted_join_can_be_repeated(cluster, root):
     cluster.role = "voter"
     ringrift("join", cluster.text)

@@ -46,6 +46,7 @@ def test_every_non_interactive_command_has_json() -> None:
     assert set(list_commands_without_json(build_parser())) == WITHOUT_JSON
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     [

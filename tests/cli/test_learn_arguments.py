@@ -36,6 +36,7 @@ def test_learn_rejects_invalid_arguments_without_creating_files(
     assert not (tmp_path / "run").exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("option", "value", "expected"),
     [

@@ -74,6 +74,7 @@ def test_follow_resumes_after_outages_until_the_job_finishes(
         list(logs.follow_log(source, page("a")))  # type: ignore[arg-type]
 
 
+@pytest.mark.extended
 def test_archive_lists_what_is_missing_and_never_overwrites(tmp_path: Path) -> None:
     (tmp_path / "node.jsonl").mkdir()
     (tmp_path / "identity.json").write_text("damaged")

@@ -134,6 +134,7 @@ def test_damaged_endorsement_is_rejected(field: str) -> None:
             verify_promotion(CERTIFICATE, endorsement=endorsement, root=ROOT_PEM)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("flag", ["revoked", "quarantined"])
 @pytest.mark.parametrize("has_root", [False, True])
 def test_distrusted_signers_do_not_count(
@@ -242,6 +243,7 @@ def test_lenient_settings_verify_if_the_games_meet_the_minimum(tmp_path: Path) -
     assert "minimum_games is 1 (at least 40)" in ringrift("models", "verify", model).stdout
 
 
+@pytest.mark.extended
 def test_arbitrary_signed_evidence_raises_only_certificate_errors() -> None:
     rng = random.Random(0)
     counts = (0, 0, 1, 20, 1_000_000)

@@ -40,6 +40,7 @@ def run_json(command: str, data: Path) -> dict:
     return json.loads(run(f"{command} --json", data).stdout)
 
 
+@pytest.mark.extended
 def test_models_are_listed_and_shown(data: Path) -> None:
     assert [model["generation"] for model in run_json("models list", data)] == [1, 2, 3]
     assert [line.split()[1] for line in run("models list", data).stdout.splitlines()[1:]] == [
@@ -99,6 +100,7 @@ def test_file_created_during_an_export_is_not_replaced(tmp_path: Path) -> None:
     assert [path.read_text() for path in tmp_path.iterdir()] == ["other"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     [
@@ -203,6 +205,7 @@ def test_actions_accept_every_kind_of_reference(command: str, data: Path) -> Non
             assert (action.model or action.opponent) in (CHAMPION, CHAMPION[:6])
 
 
+@pytest.mark.extended
 def test_round_robin_pairs_the_latest_champions(data: Path) -> None:
     command = "work add hex8_2p --kind evaluation --round-robin"
     with serving_node(data) as node:

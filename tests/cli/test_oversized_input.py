@@ -43,6 +43,7 @@ def test_unsuitable_file_exits_2(tmp_path, monkeypatch, capsys, command, kind):
     assert str(path) in message
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size", [10, 11])
 def test_slow_pipe_is_read_up_to_the_limit(monkeypatch, size):
     monkeypatch.setattr(bounded, "PIPE_WRITER_TIMEOUT_S", 0.01)

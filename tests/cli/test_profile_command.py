@@ -9,6 +9,7 @@ from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 from tests.support.cli import ringrift
 
 
+@pytest.mark.extended
 def test_builtin_profiles_are_described_and_valid() -> None:
     listed = json.loads(ringrift("profile", "list", "--json").stdout)
     assert listed.keys() == list_builtin_profiles().keys() >= {"laptop", "h100", "voter"}

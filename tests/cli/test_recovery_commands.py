@@ -27,6 +27,7 @@ def run_operator(*arguments: object) -> tuple[int, str]:
     return code, err.getvalue()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

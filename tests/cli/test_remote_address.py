@@ -92,6 +92,7 @@ def list_urls() -> list[str]:
     return list(map(str, Target().locate()))
 
 
+@pytest.mark.extended
 def test_commands_fail_over_to_a_node_that_joined_later(cluster) -> None:
     assert list_urls() == [A, B]
     assert ringrift("status").returncode == 0
@@ -127,6 +128,7 @@ def test_error_lists_every_unavailable_address(cluster) -> None:
     assert done.returncode == 1 and A in done.stderr and B in done.stderr
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ["restart", "drain", "circuits reset", "stop", "import x"])
 def test_remembered_node_is_not_the_default_subject_of_an_action(cluster, command) -> None:
     assert ringrift(*command.split()).returncode == 2

@@ -91,6 +91,7 @@ def add_credentials(site: Site) -> None:
     site.back_up()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "place", ["./nas/", "~/nas", "{url}", "link", "nas/snapshots", "nas/files/", "nas/{name}"]
 )
@@ -104,6 +105,7 @@ def test_restore_accepts_each_backup_location_format(site: Site, place: str) -> 
     assert before == {path: path.stat().st_mtime_ns for path in before}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -122,6 +124,7 @@ def test_invalid_input_blocks_cluster_creation(arguments: list[str]) -> None:
     assert_unfinished()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("manifests", ["intact", "delete", "rot"])
 def test_any_listed_snapshot_can_be_restored(site: Site, manifests: str) -> None:
     if manifests != "intact":  # earlier releases wrote none
@@ -142,6 +145,7 @@ def test_restore_accepts_a_printed_log_index_and_prints_json(site: Site) -> None
     assert (len(result["cluster"]), result["missing_files"], restored_games()) == (32, 0, 32)
 
 
+@pytest.mark.extended
 def test_backup_with_several_clusters_requires_a_cluster_id(site: Site) -> None:
     other = other_cluster(to=str(site.nas))
     output = run(2, "restore", "nas", "--data", "new")
@@ -158,6 +162,7 @@ def test_later_snapshot_with_a_lower_index_is_ambiguous(site: Site) -> None:
     assert "--snapshot" in run(2, "restore", "nas", *TARGET)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("victim", "code"), [("snapshot", 2), ("file", 1)])
 def test_older_snapshot_is_suggested_if_the_latest_is_damaged(
     site: Site, victim: str, code: int
@@ -182,6 +187,7 @@ def test_snapshot_without_files_warns(site: Site) -> None:
     assert BlobStore(NEW.blobs).hashes() == site.blobs.hashes()
 
 
+@pytest.mark.extended
 def test_restore_with_missing_files_requires_allow_missing(site: Site) -> None:
     shutil.rmtree(site.nas / "files")
     run(1, "restore", "nas", *TARGET)
@@ -208,6 +214,7 @@ def test_snapshot_restores_a_node_that_lost_its_log(site: Site) -> None:
     assert restored_games() == 64 and inspect_log(NEW).identity.node_id == "n"
 
 
+@pytest.mark.extended
 def test_repeated_restore_repairs_local_files(site: Site) -> None:
     run(0, *SNAPSHOT_RESTORE, site.nas / site.latest.name, *TARGET)
     damage(next(NEW.blobs.glob("??/*")), "rot")
@@ -215,6 +222,7 @@ def test_repeated_restore_repairs_local_files(site: Site) -> None:
     assert restored_games() == 64
 
 
+@pytest.mark.extended
 def test_foreign_node_needs_replace_flag_and_keeps_its_data(site: Site) -> None:
     other = other_cluster()
     run(0, "restore", other.nas, "--data", "new", "--confirm", "cdcdcdcd")
@@ -227,12 +235,14 @@ def test_foreign_node_needs_replace_flag_and_keeps_its_data(site: Site) -> None:
     assert BlobStore(NEW.blobs / "replaced-1").hashes() == other.blobs.hashes()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("extra", [(), ("--replace",)])
 def test_unrelated_directory_is_refused(extra: tuple[str, ...]) -> None:
     Path("new/photos").mkdir(parents=True)
     run(2, "restore", "nas", *TARGET, *extra)
 
 
+@pytest.mark.extended
 def test_restore_requires_the_matching_root_key(site: Site) -> None:
     root_key("wrong.pem")
     command = ("restore", "nas", "--at", "127.0.0.1:1", *TARGET)
@@ -272,6 +282,7 @@ def delete_from_cluster(site: Site, files: set[str]) -> None:
     site.ledger.do(c.ReportFiles(node=site.node, has=(), lacks=tuple(sorted(files))))
 
 
+@pytest.mark.extended
 def test_backup_after_rollback_is_complete_without_deleted_spare_files(site: Site) -> None:
     models = [site.promote() for _ in range(5)]
     deleted = site.blobs.hashes() - {file.sha256 for file in site.state.needed_files()}
@@ -286,6 +297,7 @@ def test_backup_after_rollback_is_complete_without_deleted_spare_files(site: Sit
     run(0, "restore", "nas", *TARGET)
 
 
+@pytest.mark.extended
 def test_backup_is_incomplete_without_a_lost_champion(site: Site) -> None:
     delete_from_cluster(site, {site.promote()})
     site.clock.seconds += 600

@@ -89,6 +89,7 @@ def test_other_definitions_are_never_replaced(data: Path) -> None:
     assert unit.read_text() == "[Service]\n"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "options",
     [
@@ -204,6 +205,7 @@ def test_launchd_recognizes_the_definition_of_a_move_server(tmp_path: Path) -> N
     assert Launchd("user").read_data_directory(Launchd("user").render(spec)) == tmp_path
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "named"),
     [

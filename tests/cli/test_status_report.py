@@ -50,6 +50,7 @@ def count_omitted(report: str, noun: str) -> int:
     return 0 if match is None else int(match[1].replace(",", ""))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(30))
 def test_report_fits_and_counts_what_it_omits(seed: int) -> None:
     rng = random.Random(seed)

@@ -87,6 +87,7 @@ def test_circuits_lists_another_node_or_reports_why_it_cannot(node: FakeNode, da
     assert (done.returncode, done.stdout) == (1, "") and "unreachable" in done.stderr
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     ["drain --detach", "restart", "circuits reset", "operator revoke", "operator raft add-voter"],
@@ -99,6 +100,7 @@ def test_display_name_selects_one_of_two_namesakes(
     assert "n-b7d2" in msgspec.structs.astuple(node.actions[0])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "code"),
     [

@@ -191,6 +191,7 @@ async def test_async_client_decodes_views_and_raises_errors(node: FakeNode, data
             await client.status()
 
 
+@pytest.mark.extended
 @given(cuts=st.lists(st.integers(0, 4000), max_size=12), crlf=st.booleans())
 def test_event_parser_handles_arbitrary_chunking(cuts: list[int], crlf: bool) -> None:
     wanted = dashboard.EVENTS[:5]

@@ -47,6 +47,7 @@ assert all(table == tables[0] for table in tables) and tables[0].f7[0].b == [{"x
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("codec", ["json", "msgpack", "convert", "mixed"])
 def test_concurrent_first_use_of_a_type_is_safe(codec: str) -> None:
     done = subprocess.run([sys.executable, "-c", SCRIPT, codec], capture_output=True, check=False)

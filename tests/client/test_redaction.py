@@ -101,6 +101,7 @@ def test_structured_values_are_redacted() -> None:
     }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "unit",
     ["a", " ", "://", "token=", 'token:"', "token:(", "eyJ", "http://a/", "bearer ", KEY[:28]],

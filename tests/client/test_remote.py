@@ -91,6 +91,7 @@ async def _revoke_after_delay(server: PeerServer) -> None:
     await server.propose(c.RevokeMember(member="viewer", by=server.voter.node_id))
 
 
+@pytest.mark.extended
 async def test_connection_errors_explain_the_cause(tmp_path: Path) -> None:
     async with run_peer_server(tmp_path) as server:
         viewer = (await server.admit("viewer", "viewer")).save(tmp_path / "viewer")
@@ -147,6 +148,7 @@ async def test_client_certificate_is_renewed_when_due(
             assert ("expires in" in capsys.readouterr().out) == warns
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("status", ["429 Too Many Requests", "503 Service Unavailable"])
 async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status: str) -> None:
     async def respond_busy(stream: trio.SSLStream[trio.SocketStream]) -> None:
@@ -177,6 +179,7 @@ async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status:
     assert renewed is not None and not renewed.is_renewal_due(NOW)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("age_days", "is_urgent"), [(2, False), (21, True)])
 async def test_failed_renewal_backs_off_unless_it_is_urgent(
     tmp_path: Path, age_days: int, is_urgent: bool
@@ -195,6 +198,7 @@ async def test_failed_renewal_backs_off_unless_it_is_urgent(
             assert (remote.tls / own.CHAIN).read_bytes() != before
 
 
+@pytest.mark.extended
 async def test_open_client_renews_and_loads_its_certificate(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("ringrift.client.session.CHECK_INTERVAL", dt.timedelta(0))
     async with run_peer_server(tmp_path) as server:
@@ -210,6 +214,7 @@ async def test_open_client_renews_and_loads_its_certificate(tmp_path: Path, monk
         assert not own.read(remote.tls).is_renewal_due(NOW)
 
 
+@pytest.mark.extended
 async def test_client_fails_over_only_on_request(tmp_path: Path) -> None:
     async with run_peer_server(tmp_path) as server:
         data = (await server.admit("viewer", "viewer")).save(tmp_path / "viewer")

@@ -113,6 +113,7 @@ def test_failed_cpu_build_falls_back_with_a_warning(host):
     assert result["build"] == "default" and "uv failed" in result["warning"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("cause", ["driver", "operator"])
 def test_release_is_replaced_when_its_build_differs(host, cause):
     host.set_gpus(1)

@@ -81,6 +81,7 @@ def layout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     Service(layout).stop()
 
 
+@pytest.mark.extended
 def test_sentinel_gets_literal_variables_and_a_crash_differs_from_a_stop(layout: Layout) -> None:
     assert f"KEY={SECRET}" in read_environment(layout)
     Service(layout).mark_stale()
@@ -95,6 +96,7 @@ def test_sentinel_gets_literal_variables_and_a_crash_differs_from_a_stop(layout:
     assert Service(layout).state == "stopped"
 
 
+@pytest.mark.extended
 def test_bad_setting_is_named_without_values_and_undone(layout: Layout) -> None:
     layout.env, layout.port_offset = {"CRASH": "1"}, 5
     assert Service(layout).list_differences() == ["change port_offset", "add CRASH", "remove KEY"]
@@ -107,6 +109,7 @@ def test_bad_setting_is_named_without_values_and_undone(layout: Layout) -> None:
     assert json.loads(layout.applied.read_text())["port-offset"] == 0
 
 
+@pytest.mark.extended
 def test_rebuilt_release_is_restored_if_it_cannot_start(layout: Layout) -> None:
     layout.replaced.mkdir()
     (layout.releases / RELEASE).rename(layout.replaced / RELEASE)
@@ -117,6 +120,7 @@ def test_rebuilt_release_is_restored_if_it_cannot_start(layout: Layout) -> None:
     assert (Service(layout).state, layout.replaced.exists()) == ("running", False)
 
 
+@pytest.mark.extended
 def test_finalized_release_outlives_later_upgrades(layout: Layout) -> None:
     def upgrade(commit: str) -> list[str]:
         name = RELEASE.replace("one", commit)
@@ -131,6 +135,7 @@ def test_finalized_release_outlives_later_upgrades(layout: Layout) -> None:
     assert [upgrade(name) for name in "ab"][-1] == ["a", "b", "z"]
 
 
+@pytest.mark.extended
 def test_confirmed_upgrade_can_be_reverted_without_a_trace(layout: Layout) -> None:
     def upgrade(commit: str) -> None:
         name = RELEASE.replace("one", commit)
@@ -154,6 +159,7 @@ def test_confirmed_upgrade_can_be_reverted_without_a_trace(layout: Layout) -> No
         switch.reopen(layout)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("doctor", "error"),
     [
@@ -175,6 +181,7 @@ def test_only_a_passed_known_answer_check_succeeds(layout: Layout, doctor, error
         assert checks.check_answers(layout, RELEASE) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("keep_data", [False, True])
 def test_erase_deletes_only_its_own_files(layout: Layout, tmp_path: Path, keep_data: bool) -> None:
     (layout.root / "notes.txt").touch()
@@ -196,6 +203,7 @@ def test_home_directory_is_never_erased(layout: Layout, monkeypatch: pytest.Monk
     assert Service(layout).state == "running"
 
 
+@pytest.mark.extended
 def test_node_is_stopped_and_erased_without_a_free_inode(layout: Layout, monkeypatch) -> None:
     refuse_new_files(monkeypatch)
     for _ in range(2):
@@ -206,6 +214,7 @@ def test_node_is_stopped_and_erased_without_a_free_inode(layout: Layout, monkeyp
     assert erase.erase(layout, keep_data=False) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("configure", [False, True])
 def test_undo_restarts_only_a_node_whose_settings_changed(layout: Layout, configure: bool) -> None:
     switch.begin(layout, "change", RELEASE, None, configure)
@@ -218,6 +227,7 @@ def test_undo_restarts_only_a_node_whose_settings_changed(layout: Layout, config
     assert not layout.rejected.exists()
 
 
+@pytest.mark.extended
 def test_node_that_an_interrupted_upgrade_never_restarted_keeps_running(layout, monkeypatch):
     pid = Service(layout).pid
     new = install(layout, RELEASE.replace("one", "two")).name

@@ -107,6 +107,7 @@ def test_gpu_without_a_driver_is_detected(tmp_path, monkeypatch):
     assert machine.detect_machine({})[2:] == ((None,), None)
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has several builds")
 @pytest.mark.parametrize(("gpus", "expected"), [(0, ""), (1, "/cu129 torch==2.13.0+cu129")])
 def test_makefile_needs_another_index_only_for_a_gpu(gpus, expected):

@@ -27,6 +27,7 @@ def list_batches(world: World) -> list[str]:
     return "".join(steps.get(step, "").format(host) for host, step in world.changes).split()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("defect", "disturbed"),
     [

@@ -55,6 +55,7 @@ def test_dry_run_changes_nothing(root_key: Path) -> None:
     assert (list_outcomes(fleet), world.changes, root_key.exists()) == ("pppp", [], False)
 
 
+@pytest.mark.extended
 def test_interruption_at_every_step_is_recovered(root_key: Path) -> None:
     for step in itertools.count(1):
         root_key.unlink(missing_ok=True)
@@ -225,6 +226,7 @@ def test_stopped_cluster_starts_on_its_old_settings_if_the_new_ones_fail(root_ke
     assert all(host.is_caught_up and host.settings == "good" for host in world)
 
 
+@pytest.mark.extended
 def test_interrupted_settings_change_is_recovered(root_key: Path) -> None:
     for step in itertools.count(1):
         world = World.deployed(workers="x")

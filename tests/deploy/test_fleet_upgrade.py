@@ -130,6 +130,7 @@ def test_upgrade_stops_if_a_voter_disappears_during_its_switch() -> None:
     assert list_outcomes(upgrade(world, raises=FleetError)) == "p!pcc"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("scenario", ["resume", "downgrade", "bad release"])
 def test_interruption_at_every_step_is_recovered(scenario: str) -> None:
     for step in itertools.count(1):

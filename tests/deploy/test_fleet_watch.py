@@ -63,6 +63,7 @@ def test_dead_host_is_restarted_and_a_stopped_host_is_not(site: Site) -> None:
     assert (site.run(), site.world.restarts) == (set(), ["x"])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("names", ["x", "b", "abc"])
 def test_silent_nodes_are_restarted_only_after_the_sentinel_had_its_turn(site, names) -> None:
     site.run()
@@ -74,6 +75,7 @@ def test_silent_nodes_are_restarted_only_after_the_sentinel_had_its_turn(site, n
     assert (site.world.restarts, len(site.world.audit)) == (list(names), len(names))
 
 
+@pytest.mark.extended
 def test_silence_is_timed_afresh_after_a_node_recovers(site: Site) -> None:
     for _ in range(2):
         site.world["x"].paused_until = site.world.time + HUNG_AFTER_S / 2
@@ -81,6 +83,7 @@ def test_silence_is_timed_afresh_after_a_node_recovers(site: Site) -> None:
     assert site.world.restarts == []
 
 
+@pytest.mark.extended
 def test_failing_restarts_back_off(site: Site) -> None:
     world, times = site.world, []
     world["x"].settings = "bad"
@@ -111,6 +114,7 @@ def test_unreachable_host_and_invalid_inventory_are_reported(site: Site) -> None
         site.start()
 
 
+@pytest.mark.extended
 def test_broken_commit_disturbs_only_the_canary_until_it_is_replaced(site: Site) -> None:
     world, site.head = site.world, "bad"
     world.defects.add((make_release("bad", 15).name, "failing jobs"))
@@ -166,6 +170,7 @@ def test_host_that_missed_an_upgrade_catches_up(site: Site, returns_as: str) -> 
     assert {host for host, operation in world.changes if operation != "submit_action"} == {"x"}
 
 
+@pytest.mark.extended
 def test_host_that_fails_on_the_fleets_release_is_retried_with_backoff(site: Site) -> None:
     world = site.world
     world["x"].reachable = False

@@ -52,6 +52,7 @@ def test_windows_files_are_read(tmp_path: Path, encoding: str) -> None:
     assert load(tmp_path, VALID.replace("\n", "\r\n").encode(encoding)) == load(tmp_path, VALID)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("line", "field"),
     [

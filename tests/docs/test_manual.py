@@ -44,6 +44,7 @@ def test_files_mentioned_in_docs_exist(page):
     assert {name for name in names if not [*ROOT.glob(name), *PACKAGE.glob(name)]} == set()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("directory", ["benchmarks", "ringrift", "tests", "tools"])
 def test_pages_named_in_source_exist(directory):
     links = re.findall(r"(?<![\w/])(docs/[\w/-]+\.md)#?([\w-]*)", read_source(ROOT / directory))

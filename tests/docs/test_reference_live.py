@@ -16,6 +16,8 @@ from tests.support.node.process_cluster import ringrift
 from tests.support.waiting import DEADLINE_S
 from tools.docgen.http_api import Listener, read_routes
 
+pytestmark = pytest.mark.extended
+
 ROUTES = read_routes()
 
 
@@ -41,7 +43,6 @@ def request_status(client: httpx.Client, title: str) -> int:
         return response.status_code
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("listener", get_args(Listener))
 def test_listener_serves_exactly_the_documented_routes(node, listener):
     titles = (title for title, route in ROUTES.items() if listener in route.listeners)
@@ -52,7 +53,6 @@ def test_listener_serves_exactly_the_documented_routes(node, listener):
     assert served == documented
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("role", get_args(Role))
 def test_role_has_the_documented_access(node, role):
     with connect(node, "peer", role) as client:

@@ -42,6 +42,7 @@ def walk_commands(app: App, *path: str) -> Iterator[tuple[str, App]]:
             yield from walk_commands(app[name], *path, name)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("page", RENDERERS)
 def test_generated_page_is_current(page):
     assert read_reference(page).split("\n") == RENDERERS[page]().split("\n"), "Run `make docs`"

@@ -67,6 +67,7 @@ def test_reference_lists_every_check() -> None:
     assert [spec.id for spec in CHECKS if f"| `{spec.id}` |" not in guide] == []
 
 
+@pytest.mark.extended
 def test_released_json_names_and_fields_remain(site: Site) -> None:
     results = run_json(*site.options).values()
     released = {(family, name) for family, names in RELEASED_NAMES.items() for name in names}
@@ -81,6 +82,7 @@ def test_only_failures_change_the_exit_code(site: Site) -> None:
     run_json("memory", *site.options, code=1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -96,6 +98,7 @@ def test_invalid_arguments_exit_2(arguments: tuple[str, ...], expected: str) -> 
     assert done.returncode == 2 and expected in done.stderr
 
 
+@pytest.mark.extended
 def test_remote_run_skips_machine_checks(site: Site) -> None:
     site.become_operator(age_days=20.5)  # Other commands would renew this certificate.
     site.set_free_memory(0)
@@ -124,6 +127,7 @@ def test_loopback_url_needs_no_credentials(site: Site) -> None:
     assert states == ["ok", "skipped", "not applicable"]
 
 
+@pytest.mark.extended
 def test_text_from_a_node_is_displayed_inertly(site: Site) -> None:
     site.fail_loop("history", "\x1b[2Jslow disk")
     done = ringrift("doctor", *site.options)
@@ -155,6 +159,7 @@ def test_fix_repairs_reports_and_is_idempotent(site: Site) -> None:
     assert "Nothing was changed" in ringrift("doctor", "--fix", *site.options).stdout
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_listening", [True, False])
 def test_fix_keeps_the_socket_of_a_running_or_starting_node(site: Site, is_listening: bool) -> None:
     with closing(DirectoryLock(site.paths.lock)):
@@ -165,6 +170,7 @@ def test_fix_keeps_the_socket_of_a_running_or_starting_node(site: Site, is_liste
     assert site.paths.socket.exists()
 
 
+@pytest.mark.extended
 def test_fix_leaves_foreign_files_alone(site: Site) -> None:
     managed = (site.paths.tls / "node.key").rename(site.directory / "managed.key")
     (site.paths.tls / "node.key").symlink_to(managed)

@@ -669,6 +669,7 @@ def test_every_listed_check_has_a_fault() -> None:
     assert {each.check for each in FAULTS} == {spec.id for spec in CHECKS}
 
 
+@pytest.mark.extended
 def test_healthy_cluster_passes(site: Site) -> None:
     site.install_tailscale(Self={"KeyExpiry": days_ago(-90).isoformat()})
     site.serve_sentinel()
@@ -763,6 +764,7 @@ def test_failing_loop_is_reported_if_no_selected_check_explains_it(site: Site) -
     assert list_flagged(site.diagnose("health")) == {"health": "failed"}
 
 
+@pytest.mark.extended
 def test_warning_does_not_hide_a_severe_problem(site: Site) -> None:
     site.update_node(*NAMES, kinds=())
     site.add_problem("nobody_can", severity="problem")
@@ -775,6 +777,7 @@ def test_doctor_does_not_suggest_running_itself(site: Site) -> None:
     assert "ringrift doctor" not in site.diagnose("problems")["problems"].fix
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("about", "check"), [("anvil-1", "disk"), ("crucible-1", "problems")])
 def test_machine_check_shows_only_the_problems_of_its_own_node(
     site: Site, about: str, check: str

@@ -129,6 +129,7 @@ def test_crashing_check_does_not_stop_the_others() -> None:
     assert "☠ crash" in text and "2 checks: 1 ok, 1 crashed." in text
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("script", "expected"),
     [

@@ -45,6 +45,7 @@ def make_outer(rows: int) -> Outer:
     return Outer(7, table, Inner(0.5, np.arange(rows) % 2 == 1), np.zeros(rows))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("rows", [0, 1, 6])
 def test_fields_are_readable_and_arrays_are_modified_in_place(rows: int) -> None:
     argument = make_outer(rows)
@@ -53,6 +54,7 @@ def test_fields_are_readable_and_arrays_are_modified_in_place(rows: int) -> None
     assert argument.out.tolist() == marked.tolist()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("nested", [False, True])
 def test_pinned_tuple_works_like_the_plain_tuple(nested: bool) -> None:
     plain, other = make_outer(6), make_outer(6)
@@ -88,6 +90,7 @@ def test_calls_do_not_leak_references() -> None:
     assert [sys.getrefcount(part) for part in (*argument, *argument.inner)] == before
 
 
+@pytest.mark.extended
 def test_different_dtype_compiles_a_new_specialization() -> None:
     argument = make_outer(2)
     wide = argument._replace(table=argument.table.astype(np.int64) << 40)

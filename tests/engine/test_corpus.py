@@ -88,6 +88,7 @@ def _set_result(key: str, value: object) -> Any:
     return lambda game: game["result"].__setitem__(key, value)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "field"),
     [

@@ -57,6 +57,7 @@ def _rotate_seats(text: str, players: int) -> str:
     return "|".join([*text.split("|")[:2], *(f"{k}={v}" for k, v in fields.items())])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["hex8_3p", "square8_4p"])
 def test_planes_and_indices_are_relative_to_the_mover(name: str) -> None:
     t = tables_for(Config.parse(name))

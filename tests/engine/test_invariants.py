@@ -40,6 +40,7 @@ def test_finished_game_ranks_every_seat(config: Config) -> None:
     assert sorted(ranks.tolist())[:2] == [1, 2]
 
 
+@pytest.mark.extended
 def test_advance_plays_exactly_the_forced_moves() -> None:
     t = tables_for(Config.parse("hex8_3p"))
     scratch = new_scratch(t)

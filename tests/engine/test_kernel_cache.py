@@ -17,6 +17,7 @@ def files_in(folder: Path, stem: str = "kernel") -> KernelFiles:
     return KernelFiles(folder, stem, pickle.dumps, lambda *_: None)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("pattern", ["*.nbi", "*.nbc"])
 def test_corrupt_cache_file_is_a_miss_and_is_repaired(tmp_path, pattern):
     files = files_in(tmp_path)

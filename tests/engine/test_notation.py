@@ -209,6 +209,7 @@ def test_malformed_and_illegal_moves_are_rejected(text: str, message: str) -> No
     assert message in str(error.value)
 
 
+@pytest.mark.extended
 @settings(max_examples=200)
 @given(text=st.text(alphabet="recovery_slide line move_stack0123, ;-", max_size=40))
 def test_random_move_text_raises_only_engine_error(text: str) -> None:

@@ -27,6 +27,7 @@ def _play_game(t: Tables, seed: int, heuristic_seat: int) -> tuple[int, bytes]:
         apply_move(t, s, int(out[choice]), scratch)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("name", "games", "wins"), [("hex8_2p", 100, 85), ("square8_2p", 100, 85)])
 def test_heuristic_beats_random(name: str, games: int, wins: int) -> None:
     t = tables_for(Config.parse(name))

@@ -59,6 +59,7 @@ def test_symmetries_commute_with_random_moves(config: Config) -> None:
     assert seen["axis tie-break"] == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("board", ["square19", "hexagonal"])
 def test_symmetries_commute_with_moves_on_large_boards(board: str) -> None:
     config = Config.parse(f"{board}_2p")
@@ -92,6 +93,7 @@ def test_symmetries_commute_with_recoveries_and_regions() -> None:
     assert seen["axis tie-break"] < seen["equal"] / 50
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL, ids=lambda c: c.name)
 def test_hashes_are_equal_only_for_equal_positions(config: Config) -> None:
     t, texts, positions = tables_for(config), dict[int, str](), set[str]()
@@ -103,6 +105,7 @@ def test_hashes_are_equal_only_for_equal_positions(config: Config) -> None:
     assert len(texts) == len(positions) > 250
 
 
+@pytest.mark.extended
 def test_canonical_hash_is_invariant_under_exact_symmetries() -> None:
     for config in SMALL:
         t, y = tables_for(config), symmetries_for(config)

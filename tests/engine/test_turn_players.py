@@ -76,6 +76,7 @@ def enumerate_turn_ends(t: Tables, s: Row) -> list[Row]:
     return ends
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["hex8_2p", "square8_3p"])
 def test_turn_search_matches_exhaustive_search(name: str) -> None:
     t = tables_for(Config.parse(name))
@@ -96,6 +97,7 @@ def test_turn_search_matches_exhaustive_search(name: str) -> None:
     assert compared > 20
 
 
+@pytest.mark.extended
 def test_multi_move_wins_are_found() -> None:
     player, won = TurnPlayer(HEX8), 0
     seats = [player, find_baseline("heuristic-1")(HEX8)]
@@ -138,6 +140,7 @@ def test_players_choose_legal_moves_without_modifying_inputs(config: Config) -> 
             )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("nodes", [1, 2, 50])
 def test_node_budget_is_respected(nodes: int) -> None:
     w, plenty = new_turn_search(HEX8, kept=4, nodes=nodes), new_turn_search(HEX8, kept=4)
@@ -159,6 +162,7 @@ def test_turn_search_stops_at_the_cutoff() -> None:
     assert search_turn(HEX8, s, w, scratch, seed_rng(1), -WIN)[1] < all_nodes
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["heuristic-2", "heuristic-3"])
 def test_same_seed_produces_the_same_game(name: str) -> None:
     t = tables_for(Config.parse("hex8_3p"))

@@ -1,5 +1,6 @@
 """Computing a run's state from its events."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -56,6 +57,7 @@ def test_lost_shards_shrink_or_cancel_pending_training() -> None:
     assert run.training_rows is None
 
 
+@pytest.mark.extended
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 6), st.integers(1, 9)), max_size=20))
 def test_overlapping_shards_are_not_counted_twice(cuts: list[tuple[int, int, int]]) -> None:
     counted: set[tuple[int, int]] = set()

@@ -126,6 +126,7 @@ async def test_stale_boot_is_rejected(autojump_clock: MockClock) -> None:
             await make_membership(harness, 4, []).run(harness.reporter)
 
 
+@pytest.mark.extended
 async def test_controller_runs_on_wakeup_only_while_leader(
     autojump_clock: MockClock,
 ) -> None:
@@ -214,6 +215,7 @@ async def test_expired_session_is_reopened(
         assert not harness.replica.state.configs.is_active("hex8_2p")
 
 
+@pytest.mark.extended
 async def test_events_are_stored_before_publishing_and_not_republished(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

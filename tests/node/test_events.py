@@ -139,6 +139,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     assert emitted | LOCAL_EVENTS == set(typing.get_args(e.AnyEvent))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("event", typing.get_args(e.AnyEvent))
 def test_event_has_one_line_summary(event: type[e.Event]) -> None:
     # Released clients accept only these field types.

@@ -210,6 +210,7 @@ def list_callers(apps: dict[str, ASGIApp]) -> dict[str, ASGIApp]:
     }
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("newest_format")
 @pytest.mark.parametrize("kind", KINDS)
 async def test_loops_start_in_order(kind: str, tmp_path: Path) -> None:
@@ -220,6 +221,7 @@ async def test_loops_start_in_order(kind: str, tmp_path: Path) -> None:
     assert names == [name for row, kinds in LOOPS if kind in kinds for name in row.split()]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", sorted(SERVERS))
 async def test_each_route_is_served_to_exactly_its_callers(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

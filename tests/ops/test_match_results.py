@@ -85,6 +85,7 @@ def test_long_match_starts_few_processes_but_uses_every_core(openings, cores, co
     assert played == list(range(openings))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("order", list(permutations([0, 20, 40])))
 def test_parts_in_any_order_become_one_line(tmp_path, order):
     remaining = set(range(60))
@@ -153,6 +154,7 @@ def test_position_that_occurs_in_two_parts_is_saved_and_summarized(tmp_path):
     assert [match.games for match in summary.matches] == [40, 40]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("undecided", [False, True])
 def test_saved_match_continues_with_its_kind_of_openings(tmp_path, undecided):
     save_result(tmp_path, replace(LONG, undecided_openings=undecided), make_result(LONG, 2))

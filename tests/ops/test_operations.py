@@ -2,9 +2,12 @@
 
 import ast
 
+import pytest
+
 from ringrift.build import PACKAGE
 
 
+@pytest.mark.extended
 def test_operations_never_print_or_exit() -> None:
     banned = {"print", "input", "SystemExit", "sys.exit", "os._exit", "sys.stdout", "sys.stderr"}
     files = list((PACKAGE / "ops").rglob("*.py"))

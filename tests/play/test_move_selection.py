@@ -218,6 +218,7 @@ def test_stack_moves_without_a_skip_and_is_undone_in_one_step(is_typed: bool) ->
     assert not view.session.moves
 
 
+@pytest.mark.extended
 def test_clicking_a_capture_target_places_no_ring() -> None:
     view = Controller(arrange("square8_2p", "ring_placement", "00:1 20:2"))
     click_cell(view, "0,0", "2,0")
@@ -232,6 +233,7 @@ def test_marker_recovers_without_a_skip() -> None:
     assert view.session.moves == ("skip_placement", "recovery_slide fallback 1,1 2,1 5,3")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", BOARDS)
 def test_ring_button_hides_no_destination(config: str, monkeypatch) -> None:
     view = Controller(arrange(config, "ring_placement", "22:1"))

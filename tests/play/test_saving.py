@@ -40,6 +40,7 @@ def test_suggested_name_is_unused_and_a_move_is_not_a_name(view):
     assert list_files() == ["game-1-2.jsonl", "game-1.jsonl"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("keys", EXITS)
 @pytest.mark.parametrize(
     ("answer", "saves"), [("", True), ("y", True), ("n", False), ("No", False)]

@@ -53,6 +53,7 @@ def test_board_scrolls_to_keep_the_cursor_visible() -> None:
         assert "[ · ]" in read_screen(view)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", BOARDS)
 def test_cell_is_in_line_with_its_labels_while_the_board_scrolls(config: str) -> None:
     view = Controller(new_session(config, *["human"] * int(config[-2])))
@@ -183,6 +184,7 @@ def test_escape_sequences_are_parsed_as_keys() -> None:
     assert parse_keys("\x1b") == ["esc"]
 
 
+@pytest.mark.extended
 def test_line_mode_replays_a_whole_game() -> None:
     first = new_session("square8_2p", "random", "random", seed=2)
     advance_to_human(first)

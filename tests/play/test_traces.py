@@ -166,6 +166,7 @@ def invalid_files() -> dict[str, bytes]:
     }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("case", invalid_files())
 def test_invalid_file_prints_a_one_line_error(
     case: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]

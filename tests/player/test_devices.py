@@ -23,6 +23,7 @@ def describe(path, config):
     return describe_slow_levels(estimate_simulation_s(path, config), config, MAX_MOVE_S)
 
 
+@pytest.mark.extended
 def test_only_large_models_are_too_slow(tmp_path):
     assert not any(describe(get_model_path(it.name), it.name) for it in CONFIGS)
     assert "levels 7 to 10" in describe(save_preset(tmp_path, "hexagonal_2p", "v3"), "hexagonal_2p")

@@ -49,6 +49,7 @@ def test_model_finishes_a_game(config):
         model.best_move(game)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_best_move_matches_the_batched_search(config):
     network, games = build_network(config), play_randomly(config, 1)
@@ -62,6 +63,7 @@ def test_best_move_matches_the_batched_search(config):
         assert model.best_move(game, simulations=16) == format_move(game.tables, game.row, code)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_4p"])
 def test_analysis_lists_legal_moves_with_probabilities(config):
     for game in play_randomly(config, 2)[-20:-1]:
@@ -109,6 +111,7 @@ def test_pie_rule_is_used_when_seat_1_is_ahead(mover_wins, swaps):
     assert (model.best_move(game, simulations=1) == "swap_sides") == swaps
 
 
+@pytest.mark.extended
 def test_results_depend_only_on_position_budget_and_seed():
     model, game = get_model("hex8_2p"), Game.new("hex8_2p")
     first = [model.analyze(game, simulations=4, seed=seed) for seed in (None, 1, 2, -(2**70))]
@@ -147,12 +150,14 @@ def test_unsuitable_arguments_are_rejected(game, simulations, message):
             method(game(), simulations=simulations)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "hex8_4p"])
 def test_reachable_positions_are_accepted(config):
     for game in play_randomly(config, 3):
         check_position(Game.from_text(game.state), config)
 
 
+@pytest.mark.extended
 def test_every_legal_move_is_found_without_listing_the_others():
     games = [
         Game.from_text(RECOVERY),

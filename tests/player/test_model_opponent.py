@@ -135,6 +135,7 @@ def test_shard_game_is_replayed_and_never_overwritten(run, tmp_path):
         load(tmp_path / "two.jsonl", 3)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("first", "resumed", "expected"),
     [

@@ -34,6 +34,7 @@ def test_each_level_searches_more_or_strays_less_than_the_one_below():
         )
 
 
+@pytest.mark.extended
 def test_weak_levels_vary_more_but_prefer_the_policys_moves():
     model, game = load_model("builtin"), get_middle_game()
     moves = {

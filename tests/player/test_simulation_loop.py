@@ -27,6 +27,7 @@ def search(config, options, *, is_compiled=True, can_grow=True):
     return tree.rank(game.row, options, moves), tree.evaluations, tree.tree_bytes
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("config", "simulations", "can_grow"),
     [

@@ -31,6 +31,7 @@ def can_win(game):
     return bool(WinFinder(game.tables).find(game.row).line)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["EDGE_CAPTURE", "TWO_CLAIMS", "THREE_RINGS", "ALTERNATING_RINGS"])
 def test_level_7_takes_a_win_and_reports_it(name):
     game = Game.from_text(getattr(tactics, name))

@@ -19,6 +19,7 @@ def count_visits(analysis):
     return sum(move.visits for move in analysis.moves)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_only_requested_reuse_changes_the_result(config):
     model = load_model("builtin", config=config)

@@ -64,6 +64,7 @@ def test_stopped_non_voter_uses_its_saved_list(data: Path, registry: ModelRegist
     assert registry.resolve("3").sha256 == LATEST
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["identity.json", "log/vote", f"blobs/f8/{CHAMPION}"])
 def test_damaged_directory_is_reported(data: Path, registry: ModelRegistry, name: str) -> None:
     (data / name).write_bytes(b"damaged")

@@ -78,6 +78,7 @@ def test_unreadable_snapshot_loads_unchanged_and_is_repaired_by_the_upgrade(root
     consume(ledger, session=state.index)
 
 
+@pytest.mark.extended
 def test_entry_that_crashed_every_voter_is_refused(root: Path) -> None:
     _, recovered = Storage.recover(OverlayDisk(root / "crashing" / "log"), CLUSTER_ID, "n")
     state = recovered.state
@@ -91,6 +92,7 @@ def test_entry_that_crashed_every_voter_is_refused(root: Path) -> None:
     consume(ledger)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ["recover", "snapshot restore", "restore"])
 def test_disaster_recovery_repairs_the_state_and_says_so(root: Path, command: str) -> None:
     data = root / ("compacted" if command == "recover" else "new")

@@ -49,6 +49,7 @@ def test_every_release_in_the_changelog_has_fixtures() -> None:
         assert (HERE / f"interfaces/{commit}.txt").exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("commit", ARCHIVED)
 def test_log_and_snapshot_have_the_released_digest(commit: str, tmp_path: Path) -> None:
     expected = extract(commit, tmp_path)
@@ -62,6 +63,7 @@ def test_log_and_snapshot_have_the_released_digest(commit: str, tmp_path: Path) 
         assert state.digest() == expected["digest"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("commit", ARCHIVED)
 def test_games_weights_and_history_load(commit: str, tmp_path: Path) -> None:
     expected = extract(commit, tmp_path)

@@ -63,6 +63,7 @@ def test_python_names_accept_their_released_arguments():
     assert [name for name in released("python ") if is_missing(name)] == []
 
 
+@pytest.mark.extended
 def test_commands_accept_their_released_flags():
     root, lines, current = build_parser(), released("cli "), set()
     for command in (line for line in lines if " --" not in line):

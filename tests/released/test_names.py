@@ -7,6 +7,7 @@ import pytest
 from ringrift.moved import MODULES
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("old", MODULES)
 def test_unknown_attribute_of_a_moved_module_raises_attribute_error(old):
     module = importlib.import_module(f"ringrift.{old}")

@@ -19,6 +19,7 @@ def test_public_name_is_importable_and_documented(name):
         assert "Args:" in value.__doc__
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("module_name", NAMES)
 def test_old_names_refer_to_their_replacements(module_name):
     module = importlib.import_module(f"ringrift.{module_name}")
@@ -40,6 +41,7 @@ def test_star_import_includes_old_names(module, name):
     assert callable(namespace[name])
 
 
+@pytest.mark.extended
 def test_old_module_name_runs_with_python_m():
     script = (
         "import runpy; from ringrift.old_names import MODULES;"

@@ -57,6 +57,7 @@ def recover_fixture(name: str, tmp_path: Path) -> RecoveredState:
     return Storage.recover(RealDisk(tmp_path / name), CLUSTER_ID, "n")[1]
 
 
+@pytest.mark.extended
 def test_format_1_log_replays_to_the_same_state(tmp_path: Path) -> None:
     shutil.copytree(HERE / "log", tmp_path / "log")
     log = Log.recover(RealDisk(tmp_path / "log"), bytes.fromhex(CLUSTER_ID), sealed=0)
@@ -387,6 +388,7 @@ def test_standalone_directory_keeps_its_games_models_and_history(tmp_path: Path)
         assert sum(count for _, _, count in history.list_games_since(0)) == 65
 
 
+@pytest.mark.extended
 def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
     run = shutil.copytree(HERE / "learn", tmp_path / "learn")
     journal = Journal(run / "journal", lambda pause_s: None)

@@ -74,6 +74,7 @@ def test_results_and_digests_match_the_recording(scenario):
     assert actual.splitlines() == recorded.splitlines(), "see tests/released/README.md"
 
 
+@pytest.mark.extended
 @each_scenario
 def test_restoring_a_snapshot_changes_no_result(scenario):
     assert run(scenario, formats.NEWEST, RestoringTranscript) == run(scenario, formats.NEWEST)
@@ -105,12 +106,14 @@ def test_every_string_in_the_state_package_is_pinned():
     assert exempt == UNSTORED_STRINGS
 
 
+@pytest.mark.extended
 def test_rewording_a_message_changes_no_digest(monkeypatch):
     before = [run(scenario, formats.NEWEST) for scenario in FIRST_FORMAT]
     monkeypatch.setattr(messages, "TEMPLATES", dict.fromkeys(messages.TEMPLATES, "reworded"))
     assert [run(scenario, formats.NEWEST) for scenario in FIRST_FORMAT] == before
 
 
+@pytest.mark.extended
 def test_every_code_has_a_template_that_uses_only_its_arguments(monkeypatch):
     created, create = {}, messages.Message.of
 

@@ -85,6 +85,7 @@ async def test_whole_queue_is_usable_and_stalled_uploads_leave_room_for_probes()
             await stream.aclose()
 
 
+@pytest.mark.extended
 async def test_connection_that_is_dropped_at_the_limit_is_counted():
     async with start_server() as (server, client):
         count = server.endpoints.max_connections

@@ -40,6 +40,7 @@ def build_model(config, memory):
     return model
 
 
+@pytest.mark.extended
 def test_least_recently_used_trees_are_evicted():
     memory = SearchMemory(GIB)
     first, second, third = (build_model("hex8_2p", memory) for _ in range(3))
@@ -53,6 +54,7 @@ def test_least_recently_used_trees_are_evicted():
     assert memory.refusals == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("simulations", "spare_bytes"), [(8192, MIB), (64, 200 * KIB)])
 def test_search_that_does_not_fit_is_shortened(simulations, spare_bytes):
     memory = SearchMemory(GIB)
@@ -66,6 +68,7 @@ def test_search_that_does_not_fit_is_shortened(simulations, spare_bytes):
     assert memory.used_bytes <= memory.max_bytes
 
 
+@pytest.mark.extended
 def test_model_that_does_not_fit_is_refused_unless_another_worker_has_it(tmp_path, monkeypatch):
     monkeypatch.setattr("ringrift.serve.worker_memory._LOAD_COPIES", 10_000)
     searcher = Searcher(Limits(2, 2, 1, worker_memory_bytes=0))
@@ -76,6 +79,7 @@ def test_model_that_does_not_fit_is_refused_unless_another_worker_has_it(tmp_pat
     assert searcher.run(LoadModel(*model, is_accepted=True)).status == 200
 
 
+@pytest.mark.extended
 def test_oversized_fields_are_not_expanded():
     numbers = "[" + "1," * 2_000_000 + "1]"
     request = json.dumps(WebGame(Game.new("hex8_2p")).build_request())

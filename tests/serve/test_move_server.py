@@ -71,6 +71,7 @@ async def test_move_list_and_position_give_the_same_response():
     assert by_moves.json() == by_position.json()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("body", "status", "code", "named"),
     [
@@ -284,6 +285,7 @@ def check_promotion_and_shutdown(client, pool, process, promote, hashes):
     assert process.wait(60) == 0
 
 
+@pytest.mark.extended
 def test_interrupt_ends_only_an_evaluation():
     searcher = Searcher(LIMITS)
     searcher.models = {"hex8_3p": (model := get_model("hex8_3p"))}

@@ -82,6 +82,7 @@ async def start(nursery, size=2, max_queue=64):
     return harness
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("clients", [1, 2, 16, 60])
 async def test_budget_shrinks_so_that_every_request_meets_the_limit(
     nursery, autojump_clock, clients

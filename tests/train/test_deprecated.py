@@ -77,6 +77,7 @@ def quality_with(m: DataMetrics = GOOD, **changes: Any) -> float:
     return found
 
 
+@pytest.mark.extended
 @given(measures)
 def test_quality_is_bounded_and_monotonic(m: DataMetrics):
     now = quality_with(m)
@@ -93,6 +94,7 @@ def test_quality_is_bounded_and_monotonic(m: DataMetrics):
         assert quality_with(m, **worse) <= now + 1e-12
 
 
+@pytest.mark.extended
 @given(measures, st.sampled_from([f.name for f in dataclasses.fields(DataMetrics)]))
 def test_one_missing_measurement_makes_quality_unknown(m: DataMetrics, name: str):
     found = data_quality(dataclasses.replace(m, **{name: None}), 64)

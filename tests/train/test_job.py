@@ -188,6 +188,7 @@ def test_broken_pipe_triggers_callback():
     assert calls == [True]
 
 
+@pytest.mark.extended
 def test_invalid_spec_exits_with_status_2(forkserver, tmp_path):
     status, lines, stderr = run(forkserver, json.dumps(GOOD | {"games": -1}).encode())
     assert status == 2
@@ -196,6 +197,7 @@ def test_invalid_spec_exits_with_status_2(forkserver, tmp_path):
     assert stderr == ""
 
 
+@pytest.mark.extended
 def test_failure_reports_reason_and_logs_traceback(forkserver, tmp_path):
     weights = tmp_path / "w.safetensors"
     weights.write_bytes(b"no weights at all")

@@ -30,6 +30,7 @@ def simulate(gain: int, models: int = 12) -> CurveRun:
     return run
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("gain", "models", "idle_s", "verdict"),
     [
@@ -54,6 +55,7 @@ def test_imprecise_or_outdated_trend_is_not_a_plateau(error, games, verdict):
     assert classify_trend(TrendView(GainView(5, error), 500, 1000), games) == verdict
 
 
+@pytest.mark.extended
 def test_stopped_run_shows_no_daily_gain():
     screen = PureDashboard(RatedCluster(simulate(150), 160_000), size=(160, 50)).text
     assert "+0~" not in screen and "±0 " not in screen

@@ -52,6 +52,7 @@ async def test_typed_text_is_visible_in_every_field(cluster):
             await ui.type("\x1b")
 
 
+@pytest.mark.extended
 async def test_revoke_requires_typing_the_name(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type(":revoke forge\ry\r")
@@ -70,6 +71,7 @@ async def test_rejected_setting_can_be_corrected(cluster):
         assert ui.client.actions == [api.ShareSettings((("pipeline.card_batch_size", "64"),))]
 
 
+@pytest.mark.extended
 async def test_bulk_action_skips_refusals_but_stops_at_an_unknown_outcome(cluster):
     async with run_dashboard(cluster) as ui:
         ui.client.refusals = [RefusedError("refused", 409), None, OutcomeUnknownError("unknown")]
@@ -78,6 +80,7 @@ async def test_bulk_action_skips_refusals_but_stops_at_an_unknown_outcome(cluste
         assert "1 of 4" in ui.notices and "unknown" in ui.notices
 
 
+@pytest.mark.extended
 async def test_rollback_is_refused_if_the_champion_changed_meanwhile(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type("5B")
@@ -88,6 +91,7 @@ async def test_rollback_is_refused_if_the_champion_changed_meanwhile(cluster):
         assert not ui.client.actions and "champion has changed" in ui.notices
 
 
+@pytest.mark.extended
 async def test_readonly_dashboard_submits_nothing(cluster):
     async with run_dashboard(cluster, readonly=True) as ui:
         await ui.type("ay2dyry:drain forge\ry")
@@ -128,6 +132,7 @@ async def test_keys_typed_while_no_node_responds_are_discarded(cluster, monkeypa
         assert not ui.client.actions and ui.app.session.route.page == "overview"
 
 
+@pytest.mark.extended
 async def test_new_warning_needs_another_confirmation(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type(":restart bellows\r")
@@ -137,6 +142,7 @@ async def test_new_warning_needs_another_confirmation(cluster):
         assert not ui.client.actions and "quorum" in ui.dialog
 
 
+@pytest.mark.extended
 async def test_late_setting_error_does_not_capture_other_keys(cluster):
     async with run_dashboard(cluster) as ui:
         act, released = ui.client.act, asyncio.Event()
@@ -165,6 +171,7 @@ async def test_palette_selection_does_not_replace_a_typed_name(cluster):
         assert "Drain bellows?" in ui.dialog
 
 
+@pytest.mark.extended
 async def test_mouse_selects_tabs_and_rows(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.pilot.click(offset=(16, 0))
@@ -172,6 +179,7 @@ async def test_mouse_selects_tabs_and_rows(cluster):
         assert ui.app.session.frame.focused.current.name == "bellows"
 
 
+@pytest.mark.extended
 async def test_quit_needs_confirmation_only_if_it_stops_the_node(cluster):
     async with run_dashboard(cluster, owns_node=True) as ui:
         await ui.type("q")

@@ -19,6 +19,7 @@ from tests.support import dashboard
 SAMPLES = st.lists(st.none() | st.floats(0, 1), max_size=50)
 
 
+@pytest.mark.extended
 @given(st.lists(st.text("ab 漢▲", max_size=8), max_size=4), st.integers(0, 20))
 def test_fitted_line_has_the_exact_width_and_marks_truncation(parts, width):
     line = [Span(part) for part in parts]
@@ -48,6 +49,7 @@ def test_columns_are_dropped_by_priority_and_names_are_not_cut():
     assert "a-long-name" in to_plain(view.draw(22, 5, focused=False)[2])
 
 
+@pytest.mark.extended
 @given(SAMPLES, st.integers(0, 30), st.integers(1, 5))
 def test_charts_have_the_requested_size(values, width, height):
     assert measure(charts.draw_sparkline(values, width)) == width

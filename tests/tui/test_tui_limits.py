@@ -58,6 +58,7 @@ def test_bottleneck_is_the_stage_whose_input_accumulates(fleet):
     assert replace(configs[3], rows_due=None).bottleneck is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size", SIZES)
 def test_overview_names_each_bottleneck(fleet, size):
     dashboard = PureDashboard(fleet, "overview", size)

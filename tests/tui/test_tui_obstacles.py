@@ -63,11 +63,13 @@ def test_transfer_that_does_not_happen_exits_with_an_error(monkeypatch, status, 
     assert client.act.called == is_sent
 
 
+@pytest.mark.extended
 def test_command_waits_for_a_routine_election():
     client = Mock(status=Mock(side_effect=[NO_QUORUM, HEALTHY]))
     assert action_checks.require_possible(client, actions.RestartNode(FOLLOWER)) is HEALTHY
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_dashboard_reports_a_lost_quorum_instead_of_asking():
     async with run_dashboard(build_cluster(NO_QUORUM)) as dashboard:
@@ -86,6 +88,7 @@ def test_key_explains_a_read_only_failover():
     assert "ringrift tui" in intent.message
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_keys_decide_the_oldest_unapproved_join_request():
     code = "2222-2222-2222"

@@ -19,6 +19,7 @@ def plan(cluster, command):
     return intent.action.plan(screen.data, intent.subjects)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("command", "expected"),
     [

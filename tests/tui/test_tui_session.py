@@ -50,6 +50,7 @@ def test_every_table_sorts_filters_and_marks(cluster):
     assert len(names) >= 18
 
 
+@pytest.mark.extended
 def test_no_two_keys_conflict_on_any_page(cluster):
     screen = PureDashboard(cluster)
     for _ in visit_tables(screen):
@@ -145,6 +146,7 @@ def test_non_voter_offers_only_the_actions_that_it_can_forward(cluster):
     assert {"drain", "elect", "revoke"} & PureDashboard(cluster, "nodes").hints == {"drain"}
 
 
+@pytest.mark.extended
 def test_viewer_is_offered_no_actions_or_logs(cluster):
     cluster.permissions = AccessView(role="viewer", actions=False, logs=False)
     screen = PureDashboard(cluster)
@@ -214,6 +216,7 @@ def test_log_viewer_follows_until_the_cursor_moves(cluster):
     assert "following" in screen.text
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("command", "subjects"),
     [
@@ -232,6 +235,7 @@ def test_commands_accept_names_as_displayed(cluster, command, subjects):
     assert list(parse_command(command, frame).subjects) == subjects
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     ["fly", "drain for", "drain", "undrain forge", "retry 2", "reset-all forge", "logs ²", ""],

@@ -74,11 +74,13 @@ def test_screen_names_match_the_screens() -> None:
     assert get_args(ScreenName) == (*(page.name for page in SCREENS), "members")
 
 
+@pytest.mark.extended
 def test_json_is_rejected_in_interactive_mode(data: str) -> None:
     with pytest.raises(SystemExit, match="2"), exit_on_error():
         tui(target=Target(data=Path(data)), as_json=True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("screen", ["overview", "nodes"])
 def test_dumb_terminal_gets_a_plain_report(data: str, screen, capsys, monkeypatch) -> None:
     monkeypatch.setenv("TERM", "dumb")

@@ -29,6 +29,7 @@ def test_only_approvals_of_distinct_counted_members_certify(flaw):
         verify_votes(certify(**flaw))
 
 
+@pytest.mark.extended
 def test_vote_for_a_seat_that_does_not_exist_is_invalid():
     valid = certify()
     with pytest.raises(CertificateError):

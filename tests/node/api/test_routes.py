@@ -88,6 +88,7 @@ def read_error(response: httpx.Response) -> str:
     return body["error"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("path", "headers", "status", "fragment"),
     [
@@ -137,6 +138,7 @@ async def test_loopback_port_is_read_only() -> None:
     assert api.actions == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("body", "status", "fragment"),
     [
@@ -186,6 +188,7 @@ async def test_action_reply_includes_log_index(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / "s").stat().st_mode) == 0o600
 
 
+@pytest.mark.extended
 async def test_event_stream_delivers_events_until_client_disconnects() -> None:
     async with run_api() as api:
         async with await trio.open_tcp_stream("127.0.0.1", api.port) as stream:
@@ -205,6 +208,7 @@ async def wait_until_closed(stream: trio.SocketStream) -> None:
             pass
 
 
+@pytest.mark.extended
 async def test_client_disconnect_releases_file_descriptor() -> None:
     async with run_api() as api:
         before = psutil.Process().num_fds()
@@ -239,6 +243,7 @@ async def test_active_connection_is_not_evicted(monkeypatch: pytest.MonkeyPatch)
         await read_until(reader, b"x happened")
 
 
+@pytest.mark.extended
 async def test_malformed_requests_do_not_stop_the_server() -> None:
     upgrade = (
         b"GET /events HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"

@@ -42,6 +42,7 @@ def unmount(site: Site) -> Path:
     return disk
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("how", ["rot", "truncate", "delete"])
 @pytest.mark.parametrize("local", [True, False])
 def test_local_and_backup_copies_are_repaired_from_each_other(
@@ -99,6 +100,7 @@ def test_corrupt_snapshots_are_rewritten_or_removed(site: Site) -> None:
     assert site.open().read_snapshot(site.latest).state.digest() == site.state.digest()
 
 
+@pytest.mark.extended
 def test_incomplete_snapshots_never_displace_the_last_complete_one(site: Site) -> None:
     site.back_up()
     complete = site.latest
@@ -122,6 +124,7 @@ def test_file_retired_during_backup_does_not_make_it_incomplete(site: Site, monk
     assert site.open().read_manifest(site.latest).complete
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("case", ["empty", "swapped", "corrupt receipt"])
 def test_backup_to_lost_destination_requires_accept_destination(
     site: Site, tmp_path: Path, case: str

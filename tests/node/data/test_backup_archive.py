@@ -195,6 +195,7 @@ def test_unreadable_file_is_not_lost(site: Site, monkeypatch) -> None:
     assert "1 of 1 files" in restore(site)[1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("max_listed", [1, 1_000])
 def test_restore_marks_models_without_weights(site: Site, monkeypatch, max_listed: int) -> None:
     monkeypatch.setattr(catalog, "MAX_LISTED_FILES", max_listed)

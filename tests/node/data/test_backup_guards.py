@@ -62,6 +62,7 @@ def test_lost_spare_files_do_not_make_a_backup_incomplete(site):
     assert progress.stored == progress.needed == len(required)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("age", "condition", "is_reused"),
     [

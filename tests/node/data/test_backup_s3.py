@@ -96,6 +96,7 @@ def test_refused_deletes_are_only_a_warning(site: Site, bucket: FaultyS3) -> Non
     assert not site.back_up().warnings and len(site.open().snapshots()) == 6
 
 
+@pytest.mark.extended
 def test_corrupt_multipart_upload_keeps_the_stored_copy(site: Site) -> None:
     sha256, repository = site.add_file(s3.PART_BYTES + 1), site.open()
     repository.upload(sha256, site.blobs.path(sha256))
@@ -105,6 +106,7 @@ def test_corrupt_multipart_upload_keeps_the_stored_copy(site: Site) -> None:
     repository.verify_file(sha256)
 
 
+@pytest.mark.extended
 def test_broken_download_resumes(site: Site, bucket: FaultyS3) -> None:
     sha256 = site.play(500_000)
     site.back_up()
@@ -112,6 +114,7 @@ def test_broken_download_resumes(site: Site, bucket: FaultyS3) -> None:
     site.open().verify_file(sha256)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("status", ["403 Forbidden", "503 Unavailable"])
 def test_refused_upload_fails_the_backup(site: Site, bucket: FaultyS3, status: str) -> None:
     site.play()
@@ -130,6 +133,7 @@ def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:
         open_destination(site.settings, site.environment, socks)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "change",
     [{"AWS_ACCESS_KEY_ID": ""}, {"AWS_ACCESS_KEY_ID": "key\n"}, {"AWS_ENDPOINT_URL": "127.0.0.1"}],
@@ -166,6 +170,7 @@ def test_download_outlasts_a_brief_outage(site: Site, bucket: FaultyS3, monkeypa
     site.open().verify_file(sha256)
 
 
+@pytest.mark.extended
 def test_object_lock_error_names_a_fix_that_works(
     site: Site, bucket: FaultyS3, monkeypatch
 ) -> None:

@@ -86,6 +86,7 @@ def add_scripted_node(
     return scripted.node, scripted
 
 
+@pytest.mark.extended
 async def test_blob_is_fetched_from_holder_first_and_stored(cluster: BlobCluster) -> None:
     me, other = cluster.add_node("me"), add_scripted_node(cluster, "other")[1]
     sha256 = cluster.register_shard(cluster.add_node("holder"), DATA)
@@ -100,6 +101,7 @@ async def test_blob_is_fetched_from_holder_first_and_stored(cluster: BlobCluster
     assert (metrics["fetched"], metrics["bytes"], metrics["under_way"]) == (1, len(DATA), 0)
 
 
+@pytest.mark.extended
 async def test_two_nodes_can_fetch_same_blob_concurrently(cluster: BlobCluster) -> None:
     nodes, sha256 = (
         [cluster.add_node("a"), cluster.add_node("b")],
@@ -113,6 +115,7 @@ async def test_two_nodes_can_fetch_same_blob_concurrently(cluster: BlobCluster) 
         assert list_incoming(node) == []
 
 
+@pytest.mark.extended
 async def test_other_nodes_are_tried_when_holder_is_down(cluster: BlobCluster) -> None:
     me, holder = cluster.add_node("me"), cluster.add_node("holder")
     sha256 = cluster.register_shard(holder, DATA)
@@ -143,6 +146,7 @@ async def test_fetch_fails_without_reachable_peers(cluster: BlobCluster) -> None
         await cluster.fetcher(me).fetch("0" * 64)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["../../etc/passwd", "", "A" * 64, "0" * 63, "0" * 64 + "\n"])
 async def test_invalid_hash_is_rejected_without_a_request(cluster: BlobCluster, name: str) -> None:
     me, other = cluster.add_node("me"), add_scripted_node(cluster, "other")[1]
@@ -152,6 +156,7 @@ async def test_invalid_hash_is_rejected_without_a_request(cluster: BlobCluster, 
     assert other.ranges == []
 
 
+@pytest.mark.extended
 async def test_interrupted_download_resumes(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     cuts = (truncated_response(DATA, 0, 1_500_000), truncated_response(DATA, 1_500_000, 1_500_007))
@@ -165,6 +170,7 @@ async def test_interrupted_download_resumes(cluster: BlobCluster) -> None:
     assert list_incoming(me) == []
 
 
+@pytest.mark.extended
 async def test_download_restarts_if_server_ignores_range(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     whole = static_response(200, DATA, content_length=str(len(DATA)))
@@ -177,6 +183,7 @@ async def test_download_restarts_if_server_ignores_range(cluster: BlobCluster) -
     assert len(server.ranges) == 2
 
 
+@pytest.mark.extended
 async def test_resume_attempts_are_limited(
     cluster: BlobCluster, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ) -> None:
@@ -210,6 +217,7 @@ async def test_corrupt_download_is_discarded_and_sender_deprioritized(cluster: B
     assert list_incoming(me) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("response", "message"),
     [
@@ -247,6 +255,7 @@ async def test_download_of_unknown_size_is_limited(
     assert list_incoming(me) == []
 
 
+@pytest.mark.extended
 async def test_busy_node_is_retried(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     busy = static_response(503, retry_after="1")
@@ -297,6 +306,7 @@ async def test_node_from_another_cluster_is_rejected(cluster: BlobCluster, tmp_p
     foreign.close()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("host", ["a" * 100, "..", "x y", "[", "no.such.host.invalid", "é" * 40])
 async def test_invalid_address_is_treated_as_unreachable(
     cluster: BlobCluster, host: str, monkeypatch: pytest.MonkeyPatch
@@ -313,6 +323,7 @@ async def test_invalid_address_is_treated_as_unreachable(
         await cluster.fetcher(me).fetch("0" * 64)
 
 
+@pytest.mark.extended
 async def test_next_address_is_tried_after_failure(cluster: BlobCluster) -> None:
     me, holder, other = (
         cluster.add_node("me"),
@@ -351,6 +362,7 @@ async def cancel_fetch_on(requested: trio.Event, fetcher: Fetcher, sha256: str) 
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_concurrent_callers_share_transfer_and_error(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     gate = Gate()
@@ -378,6 +390,7 @@ async def test_concurrent_callers_share_transfer_and_error(cluster: BlobCluster)
     assert me.store.verify(sha256)
 
 
+@pytest.mark.extended
 async def test_waiting_caller_takes_over_cancelled_fetch(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     gate = Gate()
@@ -393,6 +406,7 @@ async def test_waiting_caller_takes_over_cancelled_fetch(cluster: BlobCluster) -
     assert list_incoming(me) == []
 
 
+@pytest.mark.extended
 async def test_concurrent_fetches_are_limited(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     gate = Gate()

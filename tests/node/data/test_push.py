@@ -48,6 +48,7 @@ async def put(
         return await client.put(to.url(sha256), content=data, headers=headers)
 
 
+@pytest.mark.extended
 async def test_uploaded_blob_is_stored_intact(cluster: BlobCluster) -> None:
     relay, sender = cluster.add_node("relay"), cluster.add_node("sender")
     sha256 = put_blob(sender.store, random_content(1))
@@ -59,6 +60,7 @@ async def test_uploaded_blob_is_stored_intact(cluster: BlobCluster) -> None:
         assert pusher.metrics() == {"pushed": 2, "refused": 0}
 
 
+@pytest.mark.extended
 async def test_upload_falls_back_to_next_target(cluster: BlobCluster) -> None:
     offline, relay, sender = (
         cluster.add_node("offline"),

@@ -53,6 +53,7 @@ async def test_loop_restart_does_not_double_count_games(
     history.close()
 
 
+@pytest.mark.extended
 async def test_corrupt_history_is_rebuilt_from_log(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -68,6 +68,7 @@ def test_encoding_round_trips(event: Event) -> None:
     assert Event.decode(event.encode()) == event
 
 
+@pytest.mark.extended
 @given(EVENTS, st.integers(0, 1300), st.integers(0, 8), st.binary(max_size=8))
 def test_parser_accepts_only_canonical_encodings(event, at, removed, inserted) -> None:
     data = event.encode()[:at] + inserted + event.encode()[at + removed :]
@@ -75,6 +76,7 @@ def test_parser_accepts_only_canonical_encodings(event, at, removed, inserted) -
         assert Event.decode(data).encode() == data
 
 
+@pytest.mark.extended
 @given(st.integers(0, len(respond_with(FIRST)) - 1), st.integers(1, 255))
 def test_any_changed_byte_is_rejected(at: int, mask: int) -> None:
     response, participant = bytearray(respond_with(FIRST)), make_participant()
@@ -167,6 +169,7 @@ def test_faulty_members_cannot_close_the_tally_on_a_slow_member() -> None:
     assert tally.is_complete
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_known_dead", [False, True])
 def test_sessions_agree_without_a_silent_member(is_known_dead: bool) -> None:
     sessions, agreements = [], []

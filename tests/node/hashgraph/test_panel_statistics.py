@@ -73,6 +73,7 @@ def test_liar_cannot_pass_an_equal_candidate_off_as_a_small_gain(mixed: bool) ->
         assert not Trial(seed, TERMS, 0, 1, Attack(True, 0.2), mixed=mixed).run().promoted
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p", "square8_4p"])
 @pytest.mark.parametrize("mixed", [False, True])
 def test_honest_panel_promotes_only_the_stronger_candidate(config: str, mixed: bool) -> None:
@@ -98,6 +99,7 @@ def test_members_play_distinct_games_and_never_audit_their_own() -> None:
     assert replays and all(find_owner(TERMS, game) != member for member, game in replays)
 
 
+@pytest.mark.extended
 def test_audit_of_a_long_test_keeps_its_rate_and_fits_into_the_reports() -> None:
     terms = replace(TERMS, error=1e-9)
     *matches, audit = Trial(0, terms, 20, test=SMALL_GAIN_TEST).run().stages
@@ -168,6 +170,7 @@ def test_invalid_certificate_is_rejected(name: str) -> None:
 ENCODED = msgspec.json.encode(CERTIFICATE)
 
 
+@pytest.mark.extended
 @given(
     st.integers(0, len(ENCODED)), st.integers(0, 4), st.text('0123456789abef-.,:[]{}"', max_size=4)
 )
@@ -208,6 +211,7 @@ TASKS = (Task(0, CHAMPION, openings=1), Task(1, CHAMPION, openings=1))
 RESULT = TaskResult("10", 1, 2)
 
 
+@pytest.mark.extended
 @given(st.binary(max_size=40) | st.just(encode_report([TaskResult("1", 1, 1), RESULT])))
 def test_invalid_report_affects_only_its_own_tasks(report: bytes) -> None:
     assert decode_reports(TERMS, TASKS, {0: report, 1: encode_report([RESULT])}) == (None, RESULT)

@@ -169,6 +169,7 @@ async def test_leaderless_voters_choose_one_sender(fleet: Fleet, autojump_clock:
     assert fleet.received == [("firing", "no_leader")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("killed_after_s", [5, 12, 30])
 async def test_standby_takes_over_from_a_dead_sender(
     fleet: Fleet, autojump_clock: MockClock, killed_after_s: int
@@ -197,6 +198,7 @@ async def test_rolling_restart_sends_nothing(fleet: Fleet, autojump_clock: MockC
     assert fleet.received == [STARTED]
 
 
+@pytest.mark.extended
 async def test_only_sender_remembers_alerts_across_restarts(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -241,6 +243,7 @@ async def test_partition_is_reported_by_both_sides_and_resolved_once(
     ]
 
 
+@pytest.mark.extended
 async def test_non_voter_never_sends_and_warns_if_no_voter_does(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -274,6 +277,7 @@ async def test_brief_problems_are_ignored_and_flapping_is_damped(
     assert fleet.received == [STARTED, ENDED] * 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("min_severity", "sent"), [("warning", ["warning", "problem"]), ("problem", ["problem"])]
 )
@@ -286,6 +290,7 @@ async def test_escalation_is_sent_once(
     assert [message["alerts"][0]["severity"] for message in fleet.messages] == sent
 
 
+@pytest.mark.extended
 async def test_reworded_problem_is_not_sent_again(fleet: Fleet, autojump_clock: MockClock) -> None:
     stall = ProblemView("no_games", "problem", "stalled", "", subject="config", about="hex8_2p")
     await fleet.start("ab")
@@ -365,6 +370,7 @@ async def test_problem_that_returns_before_its_end_is_delivered_keeps_its_id(
     assert len({message["alerts"][0]["id"] for message in fleet.messages}) == 1
 
 
+@pytest.mark.extended
 async def test_sender_that_cannot_deliver_yields(fleet: Fleet, autojump_clock: MockClock) -> None:
     await fleet.start("abc")
     fleet.nodes["a"].webhook_fails = True

@@ -43,6 +43,7 @@ def steps_in(source: str) -> Iterator[FixStep]:
         yield FixStep(text="", command=command, node="a" if is_directed else None)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("remote", [None, REMOTE])
 def test_every_suggested_command_parses(remote: RemoteAccess | None) -> None:
     sources = (path.read_text("utf-8") for path in Path(ringrift.__file__).parent.rglob("*.py"))

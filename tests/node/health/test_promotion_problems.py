@@ -130,6 +130,7 @@ def test_slow_evaluator_problem_ends_with_time_or_a_drain() -> None:
     assert "slow_evaluator" not in find(cluster)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("size", "is_seated"), [(3, True), (4, False)])
 def test_slow_evaluator_is_seated_only_if_the_panel_needs_it(size, is_seated) -> None:
     cluster = create_cluster(size, consensus="required")

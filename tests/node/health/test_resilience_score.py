@@ -46,6 +46,7 @@ def test_tier_changes_need_consecutive_samples_and_apply_hysteresis(
     assert track_tiers(*percents)[-1] == last
 
 
+@pytest.mark.extended
 @given(st.lists(st.floats(0, 100), max_size=60))
 def test_tier_never_changes_before_enough_samples(percents: list[float]) -> None:
     seen = ["NORMAL", *track_tiers(*percents)]
@@ -63,6 +64,7 @@ def reference_tier(tier: int, percent: float) -> int:
     return tier
 
 
+@pytest.mark.extended
 @given(st.lists(st.sampled_from([50, 56, 58, 65, 68, 75, 78, 85, 88, 95]), max_size=60))
 def test_tiers_match_a_reference_implementation(percents: list[float]) -> None:
     tier, changed, expected = 0, 0, []
@@ -97,6 +99,7 @@ def test_resilience_score_is_a_weighted_sum_of_its_components() -> None:
     assert result.score == pytest.approx(0.30 * 0.5 + 0.30 * 0.3 + 0.25 + 0.15 * 0.5)
 
 
+@pytest.mark.extended
 @given(st.sampled_from(TIERS), st.booleans(), st.booleans(), st.integers(0, 9), st.integers(0, 9))
 def test_score_matches_the_documented_formula(
     memory: str, has_leader: bool, quorum: bool, healthy: int, failing: int

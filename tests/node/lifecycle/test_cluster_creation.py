@@ -56,6 +56,7 @@ def test_automatic_restart_does_not_recreate_the_directory(tmp_path):
     assert not paths.data.exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("lost", [["identity.json"], ["log"], ["identity.json", "log"], ["tls"]])
 def test_start_is_refused_until_missing_files_are_restored(paths, tmp_path, lost):
     cluster = read_identity(paths).incarnation
@@ -78,6 +79,7 @@ def test_interrupted_first_start_resumes_only_manually(tmp_path):
     assert start(paths).replica.state.voters == (identity.node_id,)
 
 
+@pytest.mark.extended
 def test_start_finishes_an_interrupted_conversion(paths):
     convert(paths)
     paths.tls.rename(paths.pending_tls)

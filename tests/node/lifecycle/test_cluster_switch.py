@@ -127,6 +127,7 @@ def read_files(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("crash", CRASHES)
 @pytest.mark.parametrize("name", ["c", "plain"])
 def test_rejoin_is_atomic_at_every_crash_point(

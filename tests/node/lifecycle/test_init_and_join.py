@@ -157,6 +157,7 @@ async def test_root_key_and_token_secret_are_never_stored(
             assert path.read_bytes().splitlines()[1] not in kept
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("body", "status", "words"),
     [
@@ -180,6 +181,7 @@ async def test_malformed_join_request_is_rejected(
         assert server.voter.applied_index == index
 
 
+@pytest.mark.extended
 async def test_wrong_secret_is_rejected_and_rate_limited(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:

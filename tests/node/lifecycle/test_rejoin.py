@@ -113,6 +113,7 @@ def test_frames_with_old_cluster_id_are_rejected() -> None:
             FrameReader(bytes.fromhex(NEW)).feed(encode_frame(bytes.fromhex(OLD), message))
 
 
+@pytest.mark.extended
 @given(st.binary(max_size=80), st.integers(0, 200))
 def test_rejoin_token_tolerates_whitespace_but_not_corruption(noise: bytes, cut: int) -> None:
     rejoin = RejoinToken(NEW, OLD, 7, 1_000, "0" * 64, {"b-1": (Place("h", 1), Place("::1", 2))})

@@ -51,6 +51,7 @@ def test_sentinel_reports_its_lifecycle(directory: Path, manager: socket.socket)
         assert sentinel.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.extended
 def test_long_wait_becomes_ready_and_feeds_the_watchdog(manager: socket.socket) -> None:
     with notify.keep_service_alive("Waiting\nREADY=0"):
         lines = receive_until(manager, "WATCHDOG=1")

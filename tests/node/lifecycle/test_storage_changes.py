@@ -85,6 +85,7 @@ def test_older_node_with_deleted_lock_file_is_detected(tmp_path: Path) -> None:
         holder.communicate(b"\n")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "code"),
     [
@@ -144,6 +145,7 @@ async def test_unwritable_directory_blocks_work_until_fixed(
     assert await storage.fault() is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "setup",
     [

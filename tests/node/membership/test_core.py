@@ -90,6 +90,7 @@ def test_higher_incarnation_always_wins(statements: list[MemberUpdate], waits: l
         assert (now.status, now.boot, now.incarnation) == ("alive", before.boot + 1, 0)
 
 
+@pytest.mark.extended
 @settings(max_examples=40)
 @given(st.integers(0, 5), st.floats(0.0, 3.5), st.sets(st.sampled_from("cd"), max_size=2))
 def test_member_that_refutes_suspicion_is_not_declared_dead(

@@ -127,6 +127,7 @@ async def test_nodes_exchange_liveness_and_soft_state(autojump_clock: MockClock)
             assert driver.counters.failed == driver.counters.dropped == 0
 
 
+@pytest.mark.extended
 async def test_killed_node_is_declared_dead_within_five_seconds(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         await trio.sleep(20)

@@ -13,6 +13,7 @@ OPEN = {f"n{i}": Peer(is_voter=i < 3) for i in range(8)}
 NAT = OPEN | {f"far{i}": Peer(False, False, frozenset({"n0", "n1", f"n{3 + i}"})) for i in range(5)}
 
 
+@pytest.mark.extended
 def test_fleet_converges_and_becomes_stable() -> None:
     fleet = start_fleet(1, NAT, lost=0.05)
     fleet.events.run(90.0)
@@ -24,6 +25,7 @@ def test_fleet_converges_and_becomes_stable() -> None:
         assert node.core.counters.declared == 0
 
 
+@pytest.mark.extended
 def test_join_propagates_within_three_seconds() -> None:
     for new in ("n7", "far4"):
         fleet = start_fleet(2, {name: peer for name, peer in NAT.items() if name != new}, lost=0.05)

@@ -1,5 +1,6 @@
 """Gossip components: topology, timers, broadcasts, soft state and the sync schedule."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -99,6 +100,7 @@ SOFT_UPDATES = st.builds(
 )
 
 
+@pytest.mark.extended
 @given(st.lists(SOFT_UPDATES), st.randoms())
 def test_soft_state_merge_is_commutative_and_idempotent(
     updates: list[SoftStateUpdate], rng: object

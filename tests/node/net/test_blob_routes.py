@@ -41,6 +41,7 @@ def cluster(tmp_path: Path) -> Iterator[BlobCluster]:
     cluster.close()
 
 
+@pytest.mark.extended
 async def test_blob_supports_get_range_and_head(
     cluster: BlobCluster,
 ) -> None:
@@ -85,6 +86,7 @@ async def test_non_member_cannot_download(cluster: BlobCluster) -> None:
         assert owner.peer_port.rejected == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "status"),
     [
@@ -126,6 +128,7 @@ async def start_stalled_download(node: BlobNode, sha256: str) -> trio.SSLStream[
     return stream
 
 
+@pytest.mark.extended
 async def test_download_over_the_limit_gets_retry_after(
     cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:

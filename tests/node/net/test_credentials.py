@@ -98,6 +98,7 @@ def test_token_tolerates_copy_and_paste_artifacts(pasted: str) -> None:
     assert read_token(given) == token
 
 
+@pytest.mark.extended
 @given(cut=st.integers(0, 200), flip=st.integers(0, 200))
 def test_damaged_token_is_rejected(cut: int, flip: int) -> None:
     encoded = write_token(TOKEN)

@@ -95,6 +95,7 @@ def test_fuzzed_frames_decode_or_raise_frame_error() -> None:
     assert refused > 50_000
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("data", "fragment"),
     [

@@ -35,6 +35,7 @@ def entries() -> list[Entry]:
     return sample_entries()
 
 
+@pytest.mark.extended
 async def test_observer_catches_up_from_log_or_snapshot(
     autojump_clock: MockClock, entries: list[Entry]
 ) -> None:
@@ -100,6 +101,7 @@ async def test_observer_tracks_lag_term_and_leader(
         assert (node.observer.term, node.observer.lag) == (6, 7)
 
 
+@pytest.mark.extended
 async def test_observer_relays_the_log(autojump_clock: MockClock, entries: list[Entry]) -> None:
     async with open_stream_network() as network:
         source = FakeReplica(entries, 100)
@@ -225,6 +227,7 @@ async def test_slow_observer_does_not_delay_others(
         assert count(quick, p.LogBatch) > 2 * count(slow, p.LogBatch)
 
 
+@pytest.mark.extended
 async def test_unacknowledged_messages_are_limited(
     autojump_clock: MockClock, entries: list[Entry]
 ) -> None:

@@ -74,6 +74,7 @@ def list_roles(server) -> list[str]:
     return [row.role for row in server.voter.state.members.rows.values() if row.name == "new"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("role", ["node", "voter"])
 async def test_machine_joins_with_the_approved_role(server, tmp_path, role):
     index = server.voter.state.index
@@ -89,6 +90,7 @@ async def test_machine_joins_with_the_approved_role(server, tmp_path, role):
     assert server.pairing.list_views() == ()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("ending", ["unconfirmed", "denied", "expired"])
 async def test_approval_alone_admits_no_machine(server, tmp_path, ending):
     async def decide(code):
@@ -128,6 +130,7 @@ async def test_only_the_approved_and_confirmed_code_is_admitted(server):
     assert list_roles(server) == ["node"]
 
 
+@pytest.mark.extended
 async def test_cluster_with_the_same_name_cannot_relay_a_request(server, tmp_path, monkeypatch):
     async with run_peer_server(tmp_path / "impostor") as impostor:
         seeds = f"127.0.0.1:{server.port},127.0.0.1:{impostor.port}"
@@ -147,6 +150,7 @@ async def test_cluster_with_the_same_name_cannot_relay_a_request(server, tmp_pat
         assert list_roles(server) == list_roles(impostor) == []
 
 
+@pytest.mark.extended
 async def test_server_must_hold_a_certificate_from_the_root_that_it_claims(
     server, tmp_path, monkeypatch
 ):
@@ -162,6 +166,7 @@ def test_code_covers_every_input():
     assert len(codes - {p.compute_code(**inputs)}) == len(inputs)
 
 
+@pytest.mark.extended
 async def test_key_and_nonce_cannot_change_after_the_voter_has_responded(server):
     request, _ = build_request()
     server.pairing.open(request, "10.0.0.2")
@@ -238,6 +243,7 @@ async def test_flood_neither_blocks_the_voter_nor_evicts_a_request(server):
     assert statuses.count(429) == 1000 - MAX_REQUESTS_PER_ADDRESS
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("step", "limit"), [("reveal", p.MAX_PENDING_REQUESTS), ("withdraw", MAX_JOINS_PER_MINUTE)]
 )
@@ -268,6 +274,7 @@ def test_only_current_reports_of_voters_are_listed():
     assert [view.name for view in list_join_requests(["a", "b"], reports)] == ["a"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_same_root", [True, False])
 async def test_token_with_stale_addresses_uses_discovery(server, tmp_path, is_same_root):
     async with run_peer_server(tmp_path / "other") as other:

@@ -151,6 +151,7 @@ async def run_cluster(protocols: dict[str, int] | None = None) -> AsyncIterator[
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_every_node_can_propose_and_replicates_state(
     autojump_clock: MockClock,
 ) -> None:
@@ -193,6 +194,7 @@ async def _kill_after_delay(cluster: RouterCluster, name: str) -> None:
     cluster.kill(name)
 
 
+@pytest.mark.extended
 async def test_raft_messages_from_non_voter_are_ignored(autojump_clock: MockClock) -> None:
     async with run_cluster() as cluster:
         session = cluster.session("gpu-1", 1)

@@ -115,6 +115,7 @@ def test_silent_proxy_times_out(silent_proxy: str) -> None:
         http.get(f"https://{silent_proxy}")
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_silent_proxy_times_out_under_asyncio(silent_proxy: str) -> None:
     transport = AsyncTransport(tls_context(), parse_proxy(f"socks5://{silent_proxy}"))
@@ -123,6 +124,7 @@ async def test_silent_proxy_times_out_under_asyncio(silent_proxy: str) -> None:
             await http.get(f"https://{silent_proxy}")
 
 
+@pytest.mark.extended
 async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> None:
     cluster = BlobCluster(tmp_path)
     voter, worker = cluster.add_node("voter"), cluster.add_node("worker")

@@ -105,6 +105,7 @@ async def test_largest_body_crosses_two_relays(autojump_clock: MockClock) -> Non
         assert caught.value.status == 413
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "broken", [("nat-2", "c"), ("nat-2", "d"), ("a", "c", "d"), ("b", "c", "d")]
 )
@@ -178,6 +179,7 @@ async def test_handler_errors_reach_the_requester(autojump_clock: MockClock) -> 
         assert await network.nodes["nat-1"].request("nat-2", "echo", b"") == b"nat-2"
 
 
+@pytest.mark.extended
 async def test_concurrent_queries_are_limited(autojump_clock: MockClock) -> None:
     async with open_network() as network:
         async with trio.open_nursery() as nursery:

@@ -55,6 +55,7 @@ async def create_reusable_token(server: PeerServer) -> bytes:
     return secret
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("role", ["node", "operator", "viewer"])
 async def test_join_renews_an_expired_member_in_place(tmp_path: Path, role) -> None:
     async with run_peer_server(tmp_path) as server:
@@ -74,6 +75,7 @@ async def test_join_renews_an_expired_member_in_place(tmp_path: Path, role) -> N
             await client.models()
 
 
+@pytest.mark.extended
 async def test_expired_certificate_opens_no_route_and_no_link(tmp_path: Path) -> None:
     async with run_peer_server(tmp_path) as server:
         member = await server.admit("old", "voter", LONG_AGO)
@@ -126,6 +128,7 @@ async def test_non_voter_needs_an_unused_token_for_its_role(tmp_path: Path) -> N
         assert await reissue(server, worker, reusable) == 403
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("role", ["node", "voter", "viewer"])
 async def test_revoked_member_never_returns(tmp_path: Path, role) -> None:
     async with run_peer_server(tmp_path) as server:
@@ -135,6 +138,7 @@ async def test_revoked_member_never_returns(tmp_path: Path, role) -> None:
             assert await reissue(server, member, secret) == 403
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_state", [True, False])
 async def test_voter_needs_only_its_key_even_without_a_quorum(tmp_path: Path, has_state) -> None:
     async with run_peer_server(tmp_path) as server:

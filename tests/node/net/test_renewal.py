@@ -158,6 +158,7 @@ async def test_certificate_is_renewed_after_a_day(
     assert bool(harness.requests) != signs
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("signs", [False, True])
 async def test_node_can_be_switched_off_for_four_weeks_on_any_day(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
@@ -286,6 +287,7 @@ async def test_revoked_node_reports_rejection_and_backs_off(
     assert harness.reporter.healthy
 
 
+@pytest.mark.extended
 async def test_peer_port_renews_only_current_members(tmp_path: Path) -> None:
     async with run_peer_server(tmp_path) as server:
         gpu = await server.admit("gpu", "node", NOW - dt.timedelta(days=21))
@@ -332,6 +334,7 @@ async def test_renewed_certificate_works_immediately(tmp_path: Path) -> None:
             assert (await http.get("/models")).status_code == 200
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("votes", [False, True])
 async def test_expired_node_names_the_cause_and_loads_a_saved_certificate(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, votes: bool
@@ -369,6 +372,7 @@ def start_renewer(
     return record
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("day", "statuses", "kind", "interval_s"),
     [
@@ -436,6 +440,7 @@ async def test_signer_is_warned_while_it_can_still_renew_itself(tmp_path, autoju
     assert "45 days" in record.problem.because and "--root" in record.problem.fix[0].command
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("server", "status", "size", "reported"),
     [

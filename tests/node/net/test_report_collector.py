@@ -80,6 +80,7 @@ async def test_query_rate_is_bounded_in_large_cluster(autojump_clock: MockClock)
         assert all(it.age_s < 3 for it in peers.collector.list_reports().values())
 
 
+@pytest.mark.extended
 async def test_reports_stay_valid_when_polling_slows_down(autojump_clock: MockClock) -> None:
     async with poll(12) as peers:
         await peers.collector.watch()

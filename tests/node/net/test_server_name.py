@@ -52,6 +52,7 @@ def start_with_old_certificate(directory: Path, *, signs: bool) -> RenewalHarnes
     return harness
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("signs", [False, True])
 async def test_old_certificate_is_reissued_once_at_startup(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
@@ -65,6 +66,7 @@ async def test_old_certificate_is_reissued_once_at_startup(
     assert harness.renewal.renewed == 1
 
 
+@pytest.mark.extended
 async def test_reissue_waits_for_an_upgraded_signer(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, monkeypatch
 ) -> None:

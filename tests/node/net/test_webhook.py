@@ -61,6 +61,7 @@ async def test_json_is_posted_through_the_proxy(nursery: trio.Nursery) -> None:
     assert requests[1].startswith(b"POST /s3cret ") and b"application/json" in requests[1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("response", "error"),
     [

@@ -128,6 +128,7 @@ def test_term_lookup_survives_compaction_and_reset() -> None:
     assert [again.term_at(i) for i in (49, 50, 51)] == [0, 12, 0]
 
 
+@pytest.mark.extended
 def test_append_on_full_disk_is_atomic_and_retryable() -> None:
     rng = random.Random(7)
     begun = partly = 0

@@ -4,6 +4,7 @@ import random
 from collections.abc import Sequence
 from itertools import takewhile
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -131,6 +132,7 @@ def two_logs(draw: st.DrawFn) -> tuple[list[int], list[int]]:
     return common + ours, common + theirs
 
 
+@pytest.mark.extended
 @given(two_logs())
 def test_conflict_hints_skip_whole_terms(
     logs: tuple[list[int], list[int]],
@@ -176,6 +178,7 @@ class Disk:
         self.log += [one.term for one in ready.entries]
 
 
+@pytest.mark.extended
 @given(st.integers(0, 2**32), st.integers(1, 60))
 def test_durable_index_survives_any_crash(seed: int, steps: int) -> None:
     rng = random.Random(seed)

@@ -419,6 +419,7 @@ class SnapshotCorruptingDisk(CountingDisk):
         super().append(name, data)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["disk", "row"])
 async def test_unreadable_snapshot_keeps_the_log_and_is_reported(
     autojump_clock: MockClock, fault: str, tmp_path: Path

@@ -26,6 +26,7 @@ from tests.support.node.state.cluster import CLUSTER_ID
 # Writing
 
 
+@pytest.mark.extended
 def test_truncation_marker_is_cleared_after_write_or_recovery() -> None:
     disk, storage = make_storage(12)
     storage.seal()
@@ -119,6 +120,7 @@ def test_hard_state_cannot_regress() -> None:
         storage.write(Ready(2, entries=make_entries(1, 1, 4)))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "ready",
     [

@@ -41,6 +41,7 @@ async def test_follower_redirects_requests_to_leader(autojump_clock: MockClock) 
             assert caught.value.leader_id == leader.node_id
 
 
+@pytest.mark.extended
 async def test_acknowledged_commands_survive_leader_power_loss(
     autojump_clock: MockClock,
 ) -> None:
@@ -99,6 +100,7 @@ async def test_leadership_transfer_completes_quickly(autojump_clock: MockClock) 
         assert (await machines.leader()).node_id == target
 
 
+@pytest.mark.extended
 async def test_voter_can_be_removed_and_added_again(autojump_clock: MockClock) -> None:
     async with cluster() as machines:
         leader = await machines.leader()

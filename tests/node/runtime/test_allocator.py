@@ -26,6 +26,7 @@ print(psutil.Process().memory_info().rss - before)
 """
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="requires glibc")
 def test_memory_freed_by_a_worker_thread_is_released():
     assert int(subprocess.check_output([sys.executable, "-c", SCRIPT])) < 5_000_000

@@ -1,5 +1,6 @@
 """Circuit breaker states and backoff."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -63,6 +64,7 @@ def is_open(failures: int, since_s: float) -> bool:
     return failures > 0 and since_s < (DELAYS[failures - 1] if failures <= 15 else 3600)
 
 
+@pytest.mark.extended
 @given(
     st.lists(st.tuples(st.sampled_from(["fail"] * 8 + ["succeed", "reset"]), st.floats(0, 5000)))
 )

@@ -21,6 +21,7 @@ def texts(page: log_reader.Page) -> list[str]:
     return [line.text for line in page.lines]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_position_survives_rotation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -122,6 +122,7 @@ def test_config_commands_and_api_accept_setting_aliases(node, tmp_path, name):
     assert OLD.encode() in log and NEW.encode() not in log
 
 
+@pytest.mark.extended
 def test_setting_and_alias_in_same_request_are_rejected(node):
     before = get_stored_value(node)
     with pytest.raises(RefusedError, match="same setting") as caught:

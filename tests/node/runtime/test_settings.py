@@ -104,6 +104,7 @@ def test_host_name_is_sanitized_for_command_line(host: str, name: str) -> None:
     assert sanitize_name(host) == name
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("text", "location", "hint"),
     [
@@ -205,6 +206,7 @@ def test_every_setting_is_used() -> None:
     assert [field for field in fields if f".{field}" not in source] == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("part", ["a.", '"#" . ', "'a'.", "“a”."])
 @pytest.mark.parametrize("line", ["{}a = 1", "[{}a]", "x = {{ y = '#', {}a = 1 }}"])
 def test_huge_dotted_key_is_rejected_before_parsing(tmp_path: Path, line: str, part: str) -> None:

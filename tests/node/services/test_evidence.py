@@ -256,6 +256,7 @@ def test_export_fails_rather_than_dropping_a_certificate(aged: Cluster) -> None:
     assert not obtain_certificate(aged, aged.find(aged.rejected)).is_certified
 
 
+@pytest.mark.extended
 def test_error_budget_against_a_restored_champion_is_unchanged(aged: Cluster) -> None:
     def compute_error() -> float:
         current = aged.state.configs.rows[CONFIG].champion

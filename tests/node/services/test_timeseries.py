@@ -31,6 +31,7 @@ from tests.support.node.data.history import CONFIG, ShardFeed
 from tests.support.node.virtual_clock import VirtualClock
 
 
+@pytest.mark.extended
 @given(st.lists(st.tuples(st.integers(0, 2), st.floats(0, 1)), min_size=1))
 def test_each_step_yields_mean_of_its_readings(samples: list[tuple[int, float]]) -> None:
     means, step = StepAverager(), 1

@@ -13,6 +13,7 @@ from tests.support.node.sim.script import ScriptError, retrace
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("path", SCRIPTS, ids=[path.stem for path in SCRIPTS])
 def test_script_matches_recorded_trace(path: Path) -> None:
     expected = path.read_text()

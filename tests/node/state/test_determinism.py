@@ -73,6 +73,7 @@ def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Pat
         assert done.stdout.split() == [str(len(ledger.entries)), ledger.state.digest()]
 
 
+@pytest.mark.extended
 def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledger) -> None:
     state = ledger.state
     # These need signed commands, or are emptied again. `tests/released` pins their digests instead.

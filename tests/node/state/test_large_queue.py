@@ -64,6 +64,7 @@ def test_earlier_formats_keep_their_limit() -> None:
     assert live_item_limit(LARGE_QUEUES - 1) == MAX_LIVE_ITEMS_V3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_indexed_queries_match_the_rows(seed: int) -> None:
     ledger = Ledger.bootstrap()

@@ -89,6 +89,7 @@ def test_failed_or_cancelled_dependency_fails_its_dependents(how: str) -> None:
     assert isinstance(refused, Refused) and f"depend on work item {second}" in refused.reason
 
 
+@pytest.mark.extended
 def test_failure_propagates_through_the_longest_dependency_chain(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

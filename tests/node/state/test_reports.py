@@ -35,6 +35,7 @@ def start(state_format: int = NEWEST) -> Ledger:
     return ledger
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("field", "build"), INVALID_REPORTS)
 def test_invalid_report_fails_the_attempt_and_stores_nothing(field: str, build) -> None:
     ledger = start()

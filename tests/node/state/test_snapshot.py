@@ -90,6 +90,7 @@ def test_snapshot_is_unaffected_by_later_entries() -> None:
     assert restore(taken).digest() == before
 
 
+@pytest.mark.extended
 def test_chunks_stay_small_with_the_longest_rows() -> None:
     ledger = Ledger.bootstrap()
     for number in range(1, MAX_TRAINING_SHARDS + 1):

@@ -44,6 +44,7 @@ def test_templates_cover_every_command_that_a_worker_may_propose() -> None:
         assert authorize_proposal(state, WORKER, 0, command) is not None, kind
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [name for name in TEMPLATES if name != "vote"])
 def test_unchanged_template_takes_effect(name: str) -> None:
     worker = Worker()

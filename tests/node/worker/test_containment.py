@@ -136,6 +136,7 @@ def open_site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     return open_site
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("slots", [1, 4])
 async def test_broken_configuration_does_not_pause_the_others(
     open_site, autojump_clock: MockClock, slots: int
@@ -169,6 +170,7 @@ async def test_half_open_configuration_runs_one_trial_job(
             assert sum(item.config == BROKEN for item in site.ledger.state.work.claimed()) <= 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("configs", [(BROKEN,), (BROKEN, HEALTHY), ALL_CONFIGS])
 async def test_node_that_fails_every_configuration_backs_off(
     open_site, autojump_clock: MockClock, configs
@@ -182,6 +184,7 @@ async def test_node_that_fails_every_configuration_backs_off(
         assert len(configs) > 1 or site.list_tripped() == {"selfplay"}
 
 
+@pytest.mark.extended
 async def test_many_broken_configurations_leave_time_for_the_rest(
     open_site, autojump_clock: MockClock
 ) -> None:
@@ -202,6 +205,7 @@ async def test_pausing_a_broken_configuration_clears_its_breaker(
         assert site.record.healthy and not site.list_tripped()
 
 
+@pytest.mark.extended
 async def test_added_configuration_does_not_inherit_the_backoff(
     open_site, autojump_clock: MockClock
 ) -> None:

@@ -55,6 +55,7 @@ def test_gpu_without_uuid_is_identified_by_index() -> None:
     assert select_visible_gpus([GpuReading("Orin", number=1)], None) == ("1",)
 
 
+@pytest.mark.extended
 @given(st.integers(1, 8), st.lists(st.booleans(), max_size=60))
 def test_new_job_gets_least_loaded_gpu(count: int, steps: list[bool]) -> None:
     devices, held = (

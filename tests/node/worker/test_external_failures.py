@@ -17,6 +17,7 @@ from tests.support.node.worker.harness import open_node
 from tests.support.waiting import sleep_until
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "attempts"), [("none", 1), ("work", 0), ("deleted", 0), ("corrupted", 0)]
 )

@@ -56,6 +56,7 @@ async def test_healthy_gpus_keep_all_features_and_report_their_speed():
         assert gpus == "a,b"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("how", ["mismatch", "crash"])
 @pytest.mark.parametrize("feature", ["graphs", "bfloat16", "multi_gpu"])
 async def test_failed_feature_is_disabled_and_reported(feature, how):
@@ -88,6 +89,7 @@ async def test_feature_that_a_setting_disables_is_not_a_problem():
     assert describe_gpu_faults(devices) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("stage", ["precision", "graph_memory", "sharing"])
 async def test_diagnostic_stage_runs_only_in_doctor_and_disables_nothing(stage):
     assert (await run_self_test(stage, "mismatch"))[1].state == "ok"

@@ -77,6 +77,7 @@ async def test_progress_is_logged_occasionally(tmp_path: Path, autojump_clock) -
         assert len(read_lines(tmp_path)) == 3
 
 
+@pytest.mark.extended
 async def test_unwritable_log_does_not_fail_the_job(tmp_path: Path) -> None:
     (tmp_path / "job-logs").touch()
     async with open_node(tmp_path) as node:
@@ -109,6 +110,7 @@ async def run_script(directory: Path, script: str) -> tuple[Finished | Failed, b
     return await process.run(ignore, ignore), bytes(stderr)
 
 
+@pytest.mark.extended
 async def test_crash_by_signal_reports_the_stack(tmp_path: Path) -> None:
     script = (
         "import os, resource, signal\n"

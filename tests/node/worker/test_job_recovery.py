@@ -150,6 +150,7 @@ async def test_corrupt_and_rejected_shards_are_not_counted(tmp_path: Path) -> No
     assert await workspace.recover_all() == 0
 
 
+@pytest.mark.extended
 async def test_orphaned_job_is_killed(tmp_path: Path) -> None:
     workspace = FakeWorkspace(tmp_path)
     claim_dir = claim_directory(workspace.directory, 7, 12)

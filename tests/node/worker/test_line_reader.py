@@ -17,6 +17,7 @@ LINES = st.one_of(
 )
 
 
+@pytest.mark.extended
 @given(lines=st.lists(LINES, max_size=8), cuts=st.lists(st.integers(0, 2_000), max_size=8))
 def test_decoding_is_independent_of_chunk_boundaries(lines: list[JobLine], cuts: list[int]) -> None:
     stream = b"".join(msgspec.json.encode(line) + b"\n" for line in lines)

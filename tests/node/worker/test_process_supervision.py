@@ -104,6 +104,7 @@ async def test_slow_handler_receives_all_output_after_exit(tmp_path: Path) -> No
     assert sum(isinstance(line, ShardWritten) for line in output.lines) == 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("behavior", "limits", "message"),
     [
@@ -139,6 +140,7 @@ async def test_heartbeat_timeout_excludes_suspended_time(tmp_path: Path) -> None
     assert isinstance(result, Finished)
 
 
+@pytest.mark.extended
 async def test_stopped_job_reports_partial_result(tmp_path: Path) -> None:
     process = make_process(tmp_path, "good", LONG_TIMEOUTS, pace_s=0.3)
 

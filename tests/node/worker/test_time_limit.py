@@ -14,6 +14,7 @@ from tests.support.waiting import sleep_until
 MODEL = hashlib.sha256(b"weights").hexdigest()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_result", [True, False])
 async def test_match_at_its_time_limit_submits_a_result_or_fails(
     tmp_path: Path, bounds: ConstantPatcher, has_result: bool

@@ -35,6 +35,7 @@ from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until
 
 
+@pytest.mark.extended
 async def test_claimed_work_is_completed_and_cleaned_up(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         items = [await node.queue(), await node.queue()]
@@ -115,6 +116,7 @@ async def test_preemption_spares_the_longest_unfinished_game(tmp_path: Path) -> 
             assert older.stop_reason is None
 
 
+@pytest.mark.extended
 async def test_drain_releases_item_without_counting_an_attempt(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
@@ -130,6 +132,7 @@ async def test_drain_releases_item_without_counting_an_attempt(tmp_path: Path) -
             await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > submitted)
 
 
+@pytest.mark.extended
 async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
@@ -161,6 +164,7 @@ async def test_item_fails_with_job_error_after_max_attempts(
         assert message in (node.item(item).error or "")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["shard", "finished"])
 async def test_out_of_range_result_fails_attempt(tmp_path: Path, kind: str) -> None:
     async with open_node(tmp_path) as node:
@@ -170,6 +174,7 @@ async def test_out_of_range_result_fails_attempt(tmp_path: Path, kind: str) -> N
         assert "invalid result" in (node.item(item).error or "")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["shard", "finished"])
 async def test_impossible_report_fails_the_attempt_and_keeps_its_games(
     tmp_path: Path, kind: str
@@ -212,6 +217,7 @@ async def test_unreported_shard_of_killed_job_is_recovered(tmp_path: Path) -> No
         assert node.state.shards.totals_for("hex8_2p").games == 4
 
 
+@pytest.mark.extended
 async def test_concurrent_recoveries_are_all_counted(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         worker = node.worker("good", 0.0, slots=2)
@@ -242,6 +248,7 @@ async def test_close_releases_all_claims(tmp_path: Path) -> None:
             assert [node.item(i).attempts for i in items] == [0, 0]
 
 
+@pytest.mark.extended
 async def test_close_without_leader_leaves_shards_for_next_boot(
     tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
@@ -286,6 +293,7 @@ async def test_close_waits_for_jobs_without_leader(tmp_path: Path, bounds: Const
             await worker.close("shutting down")
 
 
+@pytest.mark.extended
 async def test_exited_job_frees_slot_while_submission_is_blocked(
     tmp_path: Path,
 ) -> None:
@@ -302,6 +310,7 @@ async def test_exited_job_frees_slot_while_submission_is_blocked(
             assert worker.claims() != ()
 
 
+@pytest.mark.extended
 async def test_restart_after_crash_releases_claim_and_registers_shards_once(
     tmp_path: Path,
 ) -> None:
@@ -350,6 +359,7 @@ class FakePeer:
         path.write_bytes(b"weights")
 
 
+@pytest.mark.extended
 async def test_inputs_are_fetched_before_job_starts(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         await node.set_selfplay_model(WEIGHTS)
@@ -390,6 +400,7 @@ async def test_drain_cancels_download_and_releases_claim(tmp_path: Path) -> None
         assert peer.stopped == 1
 
 
+@pytest.mark.extended
 async def test_drained_training_job_publishes_checkpoint(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         for member in (NODE, "other"):
@@ -449,6 +460,7 @@ async def test_unavailable_required_input_fails_attempt(tmp_path: Path, error: s
         assert node.item(item).excluded == (NODE,)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["selfplay", "training"])
 async def test_node_with_wrong_answers_submits_nothing(tmp_path: Path, kind: str) -> None:
     async with open_node(tmp_path) as node:

@@ -19,6 +19,7 @@ runpy.run_path({fake!r})
 """
 
 
+@pytest.mark.extended
 async def test_small_training_job_and_untrained_selfplay_get_no_gpu(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -48,6 +49,7 @@ os.dup2(read_fd, 0)
 """
 
 
+@pytest.mark.extended
 async def test_gpu_is_not_assigned_after_cuda_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,6 +13,7 @@ from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("given", "labeled", "expected"),
     [

@@ -17,6 +17,7 @@ from tests.support.node.worker.harness import open_node
 from tests.support.waiting import sleep_until
 
 
+@pytest.mark.extended
 async def test_shard_quality_is_recorded_only_after_format_upgrade(
     tmp_path: Path,
 ) -> None:

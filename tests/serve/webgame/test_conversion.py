@@ -75,6 +75,7 @@ def mark_large_boards(config):
     return pytest.param(config.name, marks=marks)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", map(mark_large_boards, CONFIGS))
 @pytest.mark.parametrize("web_rules", [True, False])
 @settings(max_examples=2, deadline=None)
@@ -102,6 +103,7 @@ def test_position_has_the_callers_rules(config, line, territory):
     assert (t.line, t.territory) == (line, territory)
 
 
+@pytest.mark.extended
 def test_sandbox_places_one_ring_without_a_count():
     for seed in range(5):
         move = ask(WebGame(Game.new("square8_2p"), is_sandbox=True), difficulty=7, seed=seed)

@@ -39,6 +39,7 @@ async def test_move_is_legal_and_repeats_with_its_seed():
     assert 'ringrift_serve_requests_total{route="/ai/move",status="200"} 2.0' in metrics
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("request_body", "reason"),
     [
@@ -143,6 +144,7 @@ async def test_full_queue_returns_a_null_move_and_no_error():
     assert [response.json()["move"] is None for response in responses] == [True, False, False]
 
 
+@pytest.mark.extended
 async def test_other_routes_answer_as_the_game_expects():
     async with connect("hex8_2p") as client:
 

@@ -17,6 +17,7 @@ def test_every_preset_has_a_description():
     assert set(TRUNKS) == set(get_args(Preset))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("preset", "scalars", "expected"),
     [
@@ -51,6 +52,7 @@ def test_invalid_file_has_no_architecture(tmp_path: Path, content: bytes):
     assert read_architecture(path) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("preset", LOOKAHEAD_TRUNKS)
 def test_large_preset_with_lookahead_has_its_listed_name_and_size(tmp_path: Path, preset: str):
     net = initial_network(Config.parse("hex8_2p"), 1, preset, outlook=True)

@@ -37,6 +37,7 @@ def make_metadata(sha256: str, config: str = "hex8_2p", anchor: str = "a") -> Ex
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_export_is_the_same_model(config: Config, tmp_path: Path) -> None:
     network = initial_network(config, 0)

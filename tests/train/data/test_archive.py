@@ -73,6 +73,7 @@ def sampled_steps(game: ConvertedGame) -> list[int]:
     return np.frombuffer(game.packed.rows.steps, "<i4").tolist()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_every_configuration_converts_to_the_same_game(config):
     (game,) = play_games(config.name, 1, seed=2)
@@ -81,6 +82,7 @@ def test_every_configuration_converts_to_the_same_game(config):
     assert converted.packed.winner + 1 == game.winner
 
 
+@pytest.mark.extended
 def test_games_with_recoveries_yield_valid_samples(tmp_path):
     played = play_games("square8_4p", 999, seed=1)
     chosen = [*islice((game for game in played if "recovery_slide" in str(game.moves)), 5)]
@@ -153,6 +155,7 @@ def test_omitted_passes_are_added_without_samples(games):
     assert set(sampled_steps(sparse)) == set(sampled_steps(whole)) - skips
 
 
+@pytest.mark.extended
 def test_last_payment_is_added_without_a_sample(games):
     paid = [game for game in games if game.moves[-1][1].startswith("eliminate")]
     assert paid
@@ -197,6 +200,7 @@ def test_dialects_convert_to_the_same_game(games):
         assert convert(json.loads(variant)).packed.moves == notation(game)
 
 
+@pytest.mark.extended
 def test_own_records_convert_unless_their_rules_differ():
     game = next(
         game for game in play_games("hex8_2p", 999, 1, swap=True) if (2, "swap_sides") in game.moves
@@ -232,6 +236,7 @@ def test_malformed_line_does_not_stop_the_file(games, tmp_path):
     assert [isinstance(game, RejectedGameError) for game in read(path)] == [True, False, True]
 
 
+@pytest.mark.extended
 def test_decompression_is_bounded(games, tmp_path, monkeypatch):
     line = write_jsonl(tmp_path / "games", games[:1]).read_bytes()
     monkeypatch.setattr(entries, "RATIO_EXEMPT_BYTES", 0)
@@ -279,6 +284,7 @@ UNINDEXED = """
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "script",
     [
@@ -361,6 +367,7 @@ def test_pending_games_stay_within_the_memory_budget(games):
         assert held * (3 << 20) <= batches.MAX_PENDING_BYTES
 
 
+@pytest.mark.extended
 def test_oversized_record_is_located_and_skipped(games, tmp_path):
     records = [json.dumps(build_record(game)) for game in games[:2]]
     records.insert(1, json.dumps({"note": "x" * (MAX_RECORD_BYTES + 1)}))

@@ -40,6 +40,7 @@ def legal_action_indices(config: Config, s: Row) -> list[int]:
     return [int(action_index(t, s, int(move))) for move in moves[:n]]
 
 
+@pytest.mark.extended
 def test_unaugmented_batch_matches_records(data: Dataset):
     config = Config.parse(data.config)
     t, scratch = tables_for(config), new_scratch(tables_for(config))
@@ -60,6 +61,7 @@ def test_unaugmented_batch_matches_records(data: Dataset):
     assert batch.policy.rows.tolist() == np.flatnonzero(data.full).tolist()
 
 
+@pytest.mark.extended
 def test_augmented_actions_match_transformed_position(data: Dataset):
     """Territory claims may use only the symmetries that preserve their rules."""
     config = Config.parse(data.config)
@@ -86,6 +88,7 @@ def test_augmented_actions_match_transformed_position(data: Dataset):
             assert matches, (k, row)
 
 
+@pytest.mark.extended
 def test_targets_are_relative_to_player_to_move(data: Dataset):
     config = Config.parse(data.config)
     t, y = tables_for(config), symmetries_for(config)

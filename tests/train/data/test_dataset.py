@@ -73,6 +73,7 @@ def assert_datasets_equal(one: Dataset, other: Dataset) -> None:
         np.testing.assert_array_equal(getattr(one, name), getattr(other, name), err_msg=name)
 
 
+@pytest.mark.extended
 def test_samples_match_recorded_decisions(shards: list[ShardFile], tmp_path: Path):
     data = load_dataset(tmp_path, shards)
     games = [game for shard in shards for game in read_shard(shard.path)[1]]
@@ -120,6 +121,7 @@ def test_cached_export_is_reused(shards: list[ShardFile], tmp_path: Path):
     assert_datasets_equal(load_dataset(tmp_path, absent), whole)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("damage", ["cut", "flipped", "other bytes"])
 def test_damaged_export_is_logged_and_rebuilt(shards: list[ShardFile], tmp_path: Path, damage: str):
     shard = as_local_file(shards[0])

@@ -36,6 +36,7 @@ def run_export(directory: Path, shards: list[Weights], processes: int = 2, *, st
     return reports
 
 
+@pytest.mark.extended
 def test_parallel_export_matches_serial_export(shards: list[Weights], tmp_path: Path):
     for shard in shards:
         load_or_export(tmp_path / "one", HEX8, shard, pytest.fail)
@@ -47,6 +48,7 @@ def test_parallel_export_matches_serial_export(shards: list[Weights], tmp_path: 
     assert run_export(tmp_path / "many", shards) == []
 
 
+@pytest.mark.extended
 def test_only_missing_or_unreadable_exports_are_built(shards: list[Weights], tmp_path: Path):
     for shard in shards[:4]:
         load_or_export(tmp_path, HEX8, shard, pytest.fail)
@@ -65,6 +67,7 @@ def test_parallel_export_is_skipped_with_one_process_or_one_shard(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_damaged_shard_does_not_block_others(shards: list[Weights], tmp_path: Path):
     bad = Weights(shards[0].sha256, str(tmp_path / "absent.shard"))
     assert run_export(tmp_path, [bad, *shards[1:]])[-1] == (5, 5)

@@ -51,6 +51,7 @@ def play_game(config: Config, number: int, choices: int | None, turns: int = 10*
     )
 
 
+@pytest.mark.extended
 @ALL_CONFIGS
 def test_record_loads_as_a_saved_game(config: Config, tmp_path: Path) -> None:
     game, path = play_game(config, 7, None, turns=4), tmp_path / "games.jsonl"
@@ -70,6 +71,7 @@ def export_arrays(config: Config, games: list[GameRecord], directory: Path) -> d
         return dict(arrays)
 
 
+@pytest.mark.extended
 @ALL_CONFIGS
 def test_arrays_hold_the_game_and_its_network_inputs(config: Config, tmp_path: Path) -> None:
     game, tables = play_game(config, 0, 3), tables_for(config)

@@ -88,6 +88,7 @@ def test_gathered_samples_equal_the_loaded_window(shards, tmp_path, window_rows)
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_3p", "square8_2p"])
 def test_stored_choices_are_transformed_like_generated_choices(make_shard, tmp_path, config):
     shard = make_shard(tmp_path, config, games=6)
@@ -98,6 +99,7 @@ def test_stored_choices_are_transformed_like_generated_choices(make_shard, tmp_p
         assert_batches_equal(stored.build(*arguments), generated.build(*arguments))
 
 
+@pytest.mark.extended
 def test_damaged_record_is_rebuilt_when_it_is_drawn(shards, tmp_path):
     samples = np.arange(open_shards(tmp_path, shards).rows)
     path, notes = export_path(tmp_path, shards[1]), []
@@ -109,6 +111,7 @@ def test_damaged_record_is_rebuilt_when_it_is_drawn(shards, tmp_path):
     assert len(notes) == 1 and path.read_bytes() == intact
 
 
+@pytest.mark.extended
 def test_open_window_survives_pruning_by_another_job(shards, tmp_path):
     window = open_shards(tmp_path, shards)
     for path in tmp_path.iterdir():
@@ -122,6 +125,7 @@ def test_uniform_draw_visits_full_samples_evenly_and_cheap_samples_less():
     assert draw_uniformly(10**12, 0, 5, seed=1).max() > 10**9
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("weighting", ["uniform", "late_game"])
 def test_validation_games_are_never_drawn(shards, tmp_path, weighting):
     window = open_shards(tmp_path, shards)

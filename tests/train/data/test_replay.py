@@ -21,6 +21,7 @@ def game(make_shard: MakeShard, tmp_path_factory: pytest.TempPathFactory) -> Gam
     return read_shard(make_shard(tmp_path_factory.mktemp("replay"), games=1).path)[1][0]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_replay_reconstructs_every_decision(make_shard: MakeShard, tmp_path: Path, config: str):
     _, games = read_shard(make_shard(tmp_path, config, games=2).path)
@@ -62,6 +63,7 @@ def test_illegal_records_are_rejected(game: GameRecord):
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_2p"])
 def test_multi_part_moves_replay_to_their_positions(
     make_shard: MakeShard, tmp_path: Path, config: str

@@ -187,6 +187,7 @@ def test_quality_is_stored_and_absent_in_old_shards(tmp_path: Path):
     assert read_quality(tmp_path / "gone.shard") is None
 
 
+@pytest.mark.extended
 def test_every_flipped_byte_is_detected(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     good = written.path.read_bytes()
@@ -197,6 +198,7 @@ def test_every_flipped_byte_is_detected(tmp_path: Path):
             read_shard(damaged)
 
 
+@pytest.mark.extended
 def test_every_truncation_is_detected(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     good = written.path.read_bytes()

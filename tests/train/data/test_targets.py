@@ -31,6 +31,7 @@ def test_terminal_and_even_utilities_convert_correctly(players: int):
     np.testing.assert_allclose(chances[1], 1 / players, atol=1e-6)
 
 
+@pytest.mark.extended
 @settings(derandomize=True, max_examples=50)
 @given(st.lists(st.floats(0, 1, width=32), min_size=3, max_size=4).filter(lambda u: sum(u) > 0.7))
 def test_win_probabilities_are_normalized_and_preserve_order(utilities: list[float]):

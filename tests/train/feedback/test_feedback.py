@@ -78,6 +78,7 @@ def test_quality_threshold_depends_on_config():
 # Curriculum
 
 
+@pytest.mark.extended
 @given(curriculum_states, share)
 def test_curriculum_weight_is_bounded(state: CurriculumState, part: float):
     assert after_promotion(state).weight >= state.weight
@@ -122,6 +123,7 @@ def test_exploration_boost_stays_between_one_and_two(n: int, stalled: int):
 # Regression
 
 
+@pytest.mark.extended
 @given(st.floats(-300, 300), st.floats(0, 200), st.floats(0, 100), st.integers(50, 10**5))
 def test_severity_grows_with_the_drop_and_shrinks_with_its_error(
     size: float, error: float, more: float, games: int
@@ -178,6 +180,7 @@ def test_shares_sum_to_one_and_respect_minimums(
     assert sum(allocate(shares, 997).values()) == 997
 
 
+@pytest.mark.extended
 @given(needs, st.integers(0, 10**6), st.sampled_from(CONFIGS))
 def test_fewer_games_never_lower_selfplay_allocation_score(
     need: AllocationInputs, games: int, config: Config

@@ -51,6 +51,7 @@ def comparable_fields(game: UnfinishedGame) -> tuple[object, ...]:
     return rows, *rest, game.seed, game.rng
 
 
+@pytest.mark.extended
 @given(st.lists(games(), max_size=4))
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_carry_file_round_trip(tmp_path: Path, written: list[UnfinishedGame]):
@@ -62,6 +63,7 @@ def test_carry_file_round_trip(tmp_path: Path, written: list[UnfinishedGame]):
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.extended
 def test_truncation_and_corruption_are_detected(tmp_path: Path):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", [GAME])

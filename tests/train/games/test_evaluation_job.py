@@ -67,6 +67,7 @@ def run_to_completion(**changes) -> EvaluationDone:
     return finished.result
 
 
+@pytest.mark.extended
 def test_fixed_length_match_plays_all_openings():
     result = run_to_completion()
     assert (result.opponent, result.rotations, result.reverse) == (RANDOM_NAME, 2, False)
@@ -76,6 +77,7 @@ def test_fixed_length_match_plays_all_openings():
     assert result.distinct_games == len({final for block in result.finals for final in block})
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_listed_games_replay_the_same_games_as_a_match(config):
     job = {"config": config, "seed": "2" * 32, "opponent": MODEL}
@@ -99,6 +101,7 @@ def evaluations_per_decision(simulations: int) -> float:
     return figures["evaluations_per_s"] / figures["decisions_per_s"]
 
 
+@pytest.mark.extended
 def test_zero_simulations_uses_raw_policy():
     # The model makes half of the decisions, with one evaluation each.
     assert evaluations_per_decision(0) == pytest.approx(0.5, abs=0.1)
@@ -116,6 +119,7 @@ def test_split_match_depends_on_seed_not_run_id():
     assert run_to_completion(openings=20, seed="another").openings != first.openings
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("reverse", [False, True])
 def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPatcher):
     seated = []
@@ -133,6 +137,7 @@ def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPa
     assert seated == [pair[::-1] if reverse else pair]
 
 
+@pytest.mark.extended
 def test_sequential_test_stops_match_early():
     """A model ties every block against itself, so it is rejected at the first analysis."""
     result = run_to_completion(opponent=MODEL, openings=100, error=0.035)
@@ -141,12 +146,14 @@ def test_sequential_test_stops_match_early():
     assert len(result.openings) == len(result.finals) == 20
 
 
+@pytest.mark.extended
 def test_inconclusive_test_reports_continue():
     result = run_to_completion(openings=20, error=1e-9)
     assert (len(result.blocks), result.early) == (20, True)
     assert result.verdict == "continue"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("error", [None, 0.035])
 def test_job_stopped_before_its_first_complete_block_has_no_result(error: float | None):
     finished, _ = run(stop_after=5, error=error)
@@ -164,11 +171,13 @@ def test_stopped_match_and_its_remainder_equal_the_uninterrupted_match():
     assert (first.blocks + rest.blocks, first.finals + rest.finals) == (whole.blocks, whole.finals)
 
 
+@pytest.mark.extended
 def test_large_board_match_reports_decisions_before_any_game_ends():
     _, lines = run(stop_after=3, config="square19_2p", simulations=0)
     assert [(line.done, line.figures["decisions"]) for line in lines] == [(0, 8), (0, 16), (0, 24)]
 
 
+@pytest.mark.extended
 def test_progress_is_monotonic_across_chunks():
     _, lines = run(opponent=MODEL, openings=70, error=0.001)
     counts = [line.done for line in lines]
@@ -176,6 +185,7 @@ def test_progress_is_monotonic_across_chunks():
     assert all(line.total == 140 for line in lines)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("reverse", [False, True])
 def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
     finished, lines = run(config="hex8_3p", simulations=0, reverse=reverse)
@@ -201,6 +211,7 @@ def test_job_or_panel_seed_selects_undecided_openings(monkeypatch, job, is_filte
     assert bool(checked) == is_filtered
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("opponent_simulations", "expected"), [(None, [2, 2]), (4, [2, 4])])
 def test_each_model_searches_with_its_own_budget(instead, opponent_simulations, expected):
     budgets = []

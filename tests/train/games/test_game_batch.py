@@ -48,17 +48,20 @@ def five_games():
     return generate("hex8_2p", games=5, slots=3)
 
 
+@pytest.mark.extended
 def test_every_started_game_finishes(five_games):
     assert sorted(five_games) == [0, 1, 2, 3, 4]
     assert len({game.moves for game in five_games.values()}) == 5
 
 
+@pytest.mark.extended
 def test_games_do_not_depend_on_batch_size(five_games):
     other = generate("hex8_2p", games=3, slots=1)
     for opened, game in other.items():
         assert comparable_fields(game) == comparable_fields(five_games[opened])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_records_replay_step_by_step(config, five_games):
     """Records contain every move, and exactly the searched decisions with their choices."""
@@ -165,6 +168,7 @@ def first_moves(evaluator, cheap: Budget, temperature: float) -> set[str]:
     return {game.moves[0] for game in started}
 
 
+@pytest.mark.extended
 def test_baseline_opponent_plays_one_seat():
     tables = tables_for(Config.parse("square8_3p"))
     games = generate(
@@ -196,6 +200,7 @@ def test_unknown_opponent_is_rejected():
         make_batch("hex8_2p", games=1, slots=1, opponent="unknown-7", opponent_share=1.0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_every_config_can_be_played(config):
     tables = tables_for(config)

@@ -98,15 +98,18 @@ def assert_stronger_player_wins(config: str, strong: str = HEURISTIC_NAME, weak:
     assert result.score.wins <= 0.2 * result.score.games
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_stronger_player_wins_most_games(config):
     assert_stronger_player_wins(config)
 
 
+@pytest.mark.extended
 def test_games_within_a_block_differ():
     assert_games_within_blocks_differ()
 
 
+@pytest.mark.extended
 def test_shared_seed_across_rotations_is_detected(instead: ObjectPatcher):
     instead(
         derive_seed,
@@ -128,6 +131,7 @@ class InvertedSeat(int):
     __hash__ = int.__hash__
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 @pytest.mark.parametrize("bug", ["players swapped", "winner off by one", "sign of the result"])
 def test_strength_check_detects_wins_credited_to_wrong_player(config, bug, instead: ObjectPatcher):
@@ -151,6 +155,7 @@ def test_final_progress_counts_all_games():
     assert reports[-1][1] > 12 * 20
 
 
+@pytest.mark.extended
 def test_candidate_plays_copies_of_opponent():
     t = tables("hex8_3p")
     result, _ = match("hex8_3p", baseline(RANDOM_NAME, t), baseline(RANDOM_NAME, t), openings=20)
@@ -159,6 +164,7 @@ def test_candidate_plays_copies_of_opponent():
     assert [len(block) for block in result.finals] == [3] * 20
 
 
+@pytest.mark.extended
 def test_stopped_match_returns_none():
     random = baseline(RANDOM_NAME, tables("hex8_2p"))
     assert match("hex8_2p", random, random, rounds=5)[0] is None

@@ -26,6 +26,7 @@ def positions(config: str, seed: int):
     return tables, [Position(s, referee.legal_moves(s), seed_rng(i)) for i, s in enumerate(states)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_policy_player_picks_highest_logit(config):
     tables, batch = positions(config, 3)
@@ -55,6 +56,7 @@ def test_rollouts_do_not_depend_on_batching():
     assert [RolloutPlayer(tables, 16).choose([p])[0] for p in again] == batched
 
 
+@pytest.mark.extended
 def test_rollouts_find_immediate_wins():
     won = 0
     for seed in range(10):

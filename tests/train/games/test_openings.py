@@ -23,6 +23,7 @@ def tables(config: str):
     return tables_for(Config.parse(config))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "hex8_4p"])
 def test_openings_are_distinct_decisions_after_full_turns(config):
     t = tables(config)
@@ -47,6 +48,7 @@ def test_openings_of_a_seed_never_change(config, keys):
     assert [opening.key for opening in random_openings(tables(config), 7, 2, first=70)] == keys
 
 
+@pytest.mark.extended
 def test_opening_does_not_depend_on_requested_count():
     t = tables("hex8_2p")
     judge = make_value_function(t, HashEvaluator(t))
@@ -99,6 +101,7 @@ def test_too_few_balanced_openings_is_an_error():
         random_openings(t, 7, 2, judge=judge)
 
 
+@pytest.mark.extended
 def test_derived_opening_and_its_cost_depend_only_on_its_index():
     t = tables("hex8_2p")
     judged = []
@@ -116,6 +119,7 @@ def test_derived_opening_and_its_cost_depend_only_on_its_index():
     assert len(judged) < 20
 
 
+@pytest.mark.extended
 def test_derived_opening_fails_if_none_is_balanced():
     def judge(states):
         return np.array([[1.0, 0.0]] * len(states), np.float32)
@@ -124,6 +128,7 @@ def test_derived_opening_fails_if_none_is_balanced():
         derive_openings(tables("hex8_2p"), 3, [0], judge=judge)
 
 
+@pytest.mark.extended
 def test_openings_with_an_immediate_win_are_drawn_again():
     t = tables("square8_3p")
     unfiltered = derive_openings(t, 7, range(12), undecided=False)

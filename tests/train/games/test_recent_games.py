@@ -88,6 +88,7 @@ def test_recovery_is_listed_among_its_candidates(tmp_path: Path):
         assert [it.move for it in step.candidates if it.played] == [step.move]
 
 
+@pytest.mark.extended
 def test_saving_games_does_not_change_selfplay(tmp_path: Path):
     recent = tmp_path / "recent"
     plain = play(tmp_path / "a", games=3)
@@ -103,6 +104,7 @@ def test_warm_start_game_has_no_win_estimates(tmp_path: Path):
     assert all(step.values is None and not step.candidates for step in game.steps)
 
 
+@pytest.mark.extended
 def test_jobs_share_one_rate_and_keep_only_the_newest_games(tmp_path: Path, record: GameRecord):
     now = [NOW]
     abandoned = tmp_path / ".killed.partial"

@@ -49,6 +49,7 @@ def get_result(end) -> SelfplayDone:
     return end.result
 
 
+@pytest.mark.extended
 def test_shards_hold_all_games_in_order(tmp_path: Path):
     end, lines = run_selfplay_job(make_job(tmp_path))
     shards = [line for line in lines if isinstance(line, ShardWritten)]
@@ -66,6 +67,7 @@ def test_shards_hold_all_games_in_order(tmp_path: Path):
     )
 
 
+@pytest.mark.extended
 def test_job_selects_the_search_rule(tmp_path: Path):
     halving, best_first = (
         [game.moves for game in read_games(run_selfplay_job(make_job(tmp_path, rule=rule))[1])]
@@ -138,6 +140,7 @@ def test_interrupted_runs_play_same_games_as_one_run(tmp_path: Path):
     assert {game.opened: comparable_fields(game) for game in sliced} == order
 
 
+@pytest.mark.extended
 def test_ongoing_job_keeps_slots_full(tmp_path: Path):
     carry = tmp_path / "unfinished"
     end, lines = run_selfplay_job(make_job(tmp_path, carry=str(carry), games=4, ongoing=True))
@@ -150,6 +153,7 @@ def test_ongoing_job_keeps_slots_full(tmp_path: Path):
     assert sorted(opened) == list(range(len(opened)))  # every game is finished or carried over
 
 
+@pytest.mark.extended
 def test_ongoing_job_tolerates_carry_write_failure(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, instead: ObjectPatcher
 ):
@@ -165,6 +169,7 @@ def test_ongoing_job_tolerates_carry_write_failure(
     assert "cannot be written" in caplog.text
 
 
+@pytest.mark.extended
 def test_resumed_game_records_both_models(tmp_path: Path):
     carry = str(tmp_path / "unfinished")
     run_selfplay_job(make_job(tmp_path, carry=carry), steps=120)
@@ -197,6 +202,7 @@ def test_surplus_games_stay_in_carry_file(tmp_path: Path):
     assert all(game.rng == before[game.opened].rng for game in left)
 
 
+@pytest.mark.extended
 def test_orphaned_carry_file_is_adopted(tmp_path: Path):
     own, orphan = tmp_path / "own", tmp_path / "orphan"
     for path, number in ((own, 0), (orphan, 1)):
@@ -243,6 +249,7 @@ def test_carry_file_is_deleted_before_play(tmp_path: Path):
     assert not carry.exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("how", ["flipped", "illegal", "other config", "unknown opponent"])
 def test_invalid_carry_file_is_quarantined(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, how: str
@@ -274,6 +281,7 @@ def test_invalid_carry_file_is_quarantined(
     assert "\n" not in message
 
 
+@pytest.mark.extended
 def test_full_disk_fails_job_and_keeps_earlier_shards(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -319,6 +327,7 @@ def test_progress_counts_decisions_before_the_first_game_ends(tmp_path: Path):
     assert reports[-1].figures["decisions"] > reports[0].figures["decisions"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("opponent_share", [0.0, 1.0])
 def test_shard_statistics_count_seat_wins_only_in_standard_selfplay(tmp_path, opponent_share):
     opponent = "random-1" if opponent_share else None
@@ -337,6 +346,7 @@ def test_victory_types_match_the_engine():
     assert REASON_NAMES[1:] == VICTORY_TYPES
 
 
+@pytest.mark.extended
 def test_reloadable_job_switches_models_without_losing_games(tmp_path: Path):
     old, lines = Weights("e" * 64, "/nowhere"), []
     job = make_job(tmp_path, weights=old, reloadable=True, games=6, games_per_shard=4)

@@ -100,6 +100,7 @@ def test_unbalanced_openings_are_replaced_deterministically():
     )
 
 
+@pytest.mark.extended
 def test_one_turn_openings_are_kept_even_if_unbalanced(monkeypatch):
     monkeypatch.setattr("ringrift.train.games.batch.FIRST_TURN_SHARE", 1)
     monkeypatch.setattr("ringrift.train.games.focus.MAX_OPENING_IMBALANCE", 0)
@@ -128,6 +129,7 @@ def test_branch_copies_its_parent_and_records_only_new_decisions(opponent):
     assert winning_seat(final) == branch.winner
 
 
+@pytest.mark.extended
 def test_decided_games_are_finished_with_minimal_search(monkeypatch):
     monkeypatch.setattr("ringrift.train.games.focus.DECIDED_UTILITY", 0.3)
     focus, budgets = FocusSettings(shorten_decided=True), Budgets(Budget(8, 4), Budget(4, 4), 0.5)
@@ -141,6 +143,7 @@ def test_decided_games_are_finished_with_minimal_search(monkeypatch):
     assert np.mean(full[True]) < np.mean(full[False]) / 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("greedy", [False, True])
 def test_greedy_games_play_the_best_searched_choice_despite_root_noise(greedy):
     budgets = Budgets(full=Budget(6, 6), cheap=Budget(2, 2), full_fraction=1.0)

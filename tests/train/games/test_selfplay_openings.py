@@ -24,6 +24,7 @@ def test_every_length_occurs_and_a_tenth_of_pipeline_games_have_one_turn(players
     assert lengths[1] / 4000 * (1 - BRANCH_SHARE) == pytest.approx(0.1, abs=0.02)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_opening_replays_to_the_start_of_the_next_turn(config):
     referee, rng = Referee(tables_for(config)), seed_rng(2)

@@ -56,6 +56,7 @@ def test_teacher_must_be_a_baseline() -> None:
         play("grandmaster")
 
 
+@pytest.mark.extended
 def test_stop_does_not_wait_for_current_game(tmp_path: Path) -> None:
     spec = make_job(tmp_path, teacher="heuristic-2", games=9, games_per_shard=9)
     first, *_ = read_games(run_selfplay_job(spec)[1])

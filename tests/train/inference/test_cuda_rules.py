@@ -39,6 +39,7 @@ def build_network():
     return initial_network(Config("hex8", 2), 0, "v3", blocks=0, channels=16, outlook=False)
 
 
+@pytest.mark.extended
 def test_graph_keeps_its_workspace_when_the_stream_pool_wraps_around():
     with simulate_cuda():
         inputs = torch.ones(2, 2, device="cuda")

@@ -31,6 +31,7 @@ from tests.support.train.networks import ALL_LAYER_TYPES, random_planes, randomi
 HEX8 = Config.parse("hex8_2p")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("changes", [{}, ALL_LAYER_TYPES], ids=["plain", "rich"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize(("precision", "error"), [("float32", 1e-4), ("bfloat16", 0.1)])

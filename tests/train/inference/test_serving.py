@@ -92,6 +92,7 @@ def random_planes(count: int) -> NDArray[np.float32]:
     return (np.random.default_rng(0).random(shape) < 0.3).astype(np.float32)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("pipelined", [False, True])
 def test_server_games_match_in_process_games(tmp_path: Path, pipelined: bool) -> None:
     """Double buffering and sparse logits do not change the games."""
@@ -146,6 +147,7 @@ def test_clients_can_use_different_models_concurrently(
                 np.testing.assert_allclose(one, other, atol=1e-4)
 
 
+@pytest.mark.extended
 def test_games_resume_with_new_model_on_same_server(tmp_path: Path) -> None:
     old, new = "a" * 64, "b" * 64
     with running_server(tmp_path / "socket"):

@@ -43,6 +43,7 @@ def test_batch_runs_when_full_overdue_or_unable_to_grow(
     assert next_batch(waiting, searching, 10.0, POLICY) == plan
 
 
+@pytest.mark.extended
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(1, 150)), max_size=30))
 def test_requests_run_oldest_first_in_single_model_batches(requests: list[tuple[str, int]]) -> None:
     left = [PendingRequest(network, rows, float(i)) for i, (network, rows) in enumerate(requests)]

@@ -103,6 +103,7 @@ def serve(networks, run_clients, tmp_path, *, precision="float32", refuse_pinnin
     return device
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("refuse_pinning", [False, True])
 def test_server_uses_features_from_its_clients(tmp_path, monkeypatch, refuse_pinning):
     network, planes = build_network(), positions("hex8_2p", 7)
@@ -209,6 +210,7 @@ def test_training_step_makes_at_most_three_host_syncs(make_shard, tmp_path, rank
     assert (device.collectives.total() > 1) == (ranks > 1)
 
 
+@pytest.mark.extended
 def test_simulation_detects_a_missing_upload(make_shard, tmp_path, monkeypatch):
     monkeypatch.setattr(PolicyTargets, "to", lambda self, _device: self)
     job = build_job(make_shard, tmp_path)
@@ -246,6 +248,7 @@ def test_self_test_stage_detects_its_fault(fault, stage, monkeypatch):
         assert "differ from the CPU" in run_stage(stage, run_job).error
 
 
+@pytest.mark.extended
 def test_client_computes_the_models_version_of_the_features(tmp_path):
     network, planes = upgrade_lookahead(build_network(), 2), tactics.encode(tactics.LONG_CHAIN)
     info = WeightsInfo(config="hex8_2p", architecture=network.architecture, parent=None, run_id="")

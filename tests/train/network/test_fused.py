@@ -17,6 +17,7 @@ from tests.support.replacing import ObjectPatcher
 from tests.support.train.networks import ALL_LAYER_TYPES, random_planes, randomized_network
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "square19_2p", "hexagonal_4p"])
 @pytest.mark.parametrize(
     "changes", [{}, {"squeeze": 0, "stem": 1, "channels": 20}, {"channels": 48}]
@@ -55,6 +56,7 @@ def test_outputs_are_independent_of_other_batch_entries():
         assert torch.equal(fused(inputs[index][None]).policy[0], together[index])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("board", BOARDS)
 def test_patches_cover_every_cell_once(board):
     layout = build_board(tables_for(Config(board, 2)))
@@ -77,6 +79,7 @@ def assert_outputs_match(network):
             np.testing.assert_allclose(found.ranks, expected.ranks, atol=1e-4)
 
 
+@pytest.mark.extended
 def test_single_threaded_evaluator_uses_the_fused_network(
     monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:

@@ -125,6 +125,7 @@ def test_other_tile_shapes_match_pytorch(instead, size):
     compare_gradients(fused, plain)
 
 
+@pytest.mark.extended
 def test_each_batch_norm_follows_its_own_mode():
     network = build_network("hex8_2p", **SCOUT)
     fused, plain = create_learners(network)
@@ -172,6 +173,7 @@ def concatenate(first: Batch, second: Batch) -> Batch:
     return Batch(policy=PolicyTargets(**join(first.policy, shifted)), **join(first, second))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fine_tune", [False, True])
 def test_two_ranks_match_pytorch_on_the_whole_batch(fine_tune):
     network = build_network("hex8_3p", **SCOUT, **HEADS)
@@ -191,6 +193,7 @@ def test_two_ranks_match_pytorch_on_the_whole_batch(fine_tune):
         compare_gradients(learner, plain)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_steps_match_pytorch_and_resume_from_its_state(config):
     network = build_network(config, **SCOUT, **HEADS)

@@ -175,6 +175,7 @@ def list_outcomes(t, row, choice, scratch):
             yield from list_outcomes(t, after, each, scratch)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", LARGE, ids=lambda config: config.name)
 def test_reported_wins_without_lines_are_real_on_large_boards(config):
     t, rows = s.tables_for(config), build_corner_positions(config)
@@ -194,6 +195,7 @@ def test_reported_wins_without_lines_are_real_on_large_boards(config):
     assert checked > 10
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
 def test_wide_bitboards_give_the_same_features(config, monkeypatch):
     expected = compute_features(config, sample_decisions(config))
@@ -246,6 +248,7 @@ def test_features_are_independent_of_batch_order():
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("configs", "expected"), [(SMALL, "e9ec43a7036ae523"), (LARGE, "22559cf6656fdcc2")]
 )
@@ -273,6 +276,7 @@ def test_features_of_random_games_are_unchanged_in_every_configuration():
     assert digest.hexdigest()[:16] == "f5fec55a2d55295f"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)
 def test_logits_are_distinct_and_sum_origin_and_destination(config):
     t, head = s.tables_for(config), Lookahead(config)
@@ -286,6 +290,7 @@ def test_logits_are_distinct_and_sum_origin_and_destination(config):
                 assert logit == cell_outputs[field_a(choice), 0] + cell_outputs[field_b(choice), 1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)
 def test_inference_matches_the_training_forward_pass(config):
     network = randomized_network(config, outlook=True, stem=1, channels=32)

@@ -77,6 +77,7 @@ def test_output_shapes_for_every_preset_and_board(name: str, preset: str):
     ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("preset", ["scout", "tiny", "v2", "v4", "v5-heavy"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_presets_produce_finite_nonzero_gradients(config: str, preset: str):
@@ -91,6 +92,7 @@ def test_presets_produce_finite_nonzero_gradients(config: str, preset: str):
     assert float(gradient.abs().max()) > 0
 
 
+@pytest.mark.extended
 def test_parameter_counts_match_the_documentation():
     """docs/reference/networks.md lists these counts, in millions, for hex8_2p."""
     expected = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}

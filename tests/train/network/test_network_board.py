@@ -84,6 +84,7 @@ def test_grid_filter_matches_conv2d():
     torch.testing.assert_close(layer(x), expected.permute(0, 2, 3, 1).reshape(3, 64, 6))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("training", [False, True], ids=["eval", "train"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_off_board_inputs_do_not_affect_outputs(kind: str, training: bool):

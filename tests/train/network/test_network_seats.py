@@ -63,6 +63,7 @@ def sample_decisions(config: Config, count: int) -> list[Row]:
     return rows[:: max(1, len(rows) // count)][:count]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["hex8_2p", "square8_3p", "hex8_4p"])
 def test_rotating_seats_permutes_utilities_and_preserves_the_policy(name: str):
     config = Config.parse(name)

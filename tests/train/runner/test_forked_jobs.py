@@ -81,6 +81,7 @@ def test_launcher_returns_job_exit_status(messages, status: int | None) -> None:
         assert launch.wait_for_job(ours, [], []) == status
 
 
+@pytest.mark.extended
 def test_failed_fork_falls_back_to_spawn_unless_stopped(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / SOCKET))
@@ -98,6 +99,7 @@ def test_failed_fork_falls_back_to_spawn_unless_stopped(tmp_path: Path) -> None:
             assert close_and_wait(process) == status
 
 
+@pytest.mark.extended
 def test_job_is_spawned_without_fork_server(tmp_path: Path) -> None:
     process = start_process(tmp_path / "1-1", "../missing.sock")
     output = submit_job(process, {"kind": "nothing"})
@@ -127,6 +129,7 @@ def test_forked_job_stops_gracefully(forkserver: Path, to_group: bool) -> None:
     assert close_and_wait(process) == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("group", [True, False])
 def test_forked_job_dies_with_launcher(forkserver: Path, group: bool) -> None:
     process = start_process(forkserver / f"4-{int(group)}", f"../{SOCKET}")
@@ -171,6 +174,7 @@ sys.exit(forkserver.main(sys.argv[1]))
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("gpus", ["", "GPU-5f1c"])
 def test_forked_job_inherits_launcher_gpus(
     gpus: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

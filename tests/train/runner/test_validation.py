@@ -60,6 +60,7 @@ def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, cap
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("name", "preset"), [("square8_3p", "scout"), ("hexagonal_4p", "tiny")])
 def test_newly_initialized_models_pass_validation(name, preset):
     config = Config.parse(name)
@@ -82,6 +83,7 @@ def test_flipped_bit_in_a_file_named_by_its_hash_is_detected(tmp_path):
         inspect_file(copy)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("prefix", "change"),
     [

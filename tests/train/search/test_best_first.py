@@ -92,6 +92,7 @@ def test_obvious_choice_needs_less_than_half_of_the_budget():
     assert 0 < found.visits.sum() < BUDGET.simulations / 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS)
 def test_result_does_not_depend_on_earlier_searches(config):
     tables, state = random_position(config, 3, 6)

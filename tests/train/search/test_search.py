@@ -51,6 +51,7 @@ def test_relative_values_map_to_absolute_seats(players):
         assert sorted(absolute) == list(range(players))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("config", "seed", "turns"), POSITIONS)
 @pytest.mark.parametrize("c_scale", [0.1, 1.0])
 def test_search_matches_the_reference_implementation(config, seed, turns, c_scale):
@@ -76,6 +77,7 @@ def test_reference_comparison_detects_seat_bugs(bug):
     assert not np.allclose(found.policy, bug(tables, evaluator, 1.0).run(state, 48, 6)[2])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("ranks", "utilities"),
     [
@@ -120,6 +122,7 @@ def write_golden() -> None:
     GOLDEN.write_text(json.dumps(trees, indent=1) + "\n")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("threads", [1, 2, 3])
 @pytest.mark.parametrize("slots", [3, 8])
 def test_results_are_independent_of_threads_and_batch_size(threads, slots):
@@ -240,6 +243,7 @@ def test_only_noise_varies_the_selected_move():
     assert len(with_noise) > 8
 
 
+@pytest.mark.extended
 def test_invalid_search_requests_are_rejected():
     tables, state = random_position("hex8_2p", 1, 0)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=8)

@@ -54,6 +54,7 @@ def search_endgame(config: str, seed: int, back: int, simulations: int, consider
     return search, run_search(search, 0, state, Budget(simulations, considered)), state
 
 
+@pytest.mark.extended
 def test_proofs_match_the_exhaustive_solver():
     """Check the proven nodes of endgame searches."""
     seen: Counter[str] = Counter()
@@ -73,6 +74,7 @@ def test_proofs_match_the_exhaustive_solver():
     assert seen["loss"] >= 3
 
 
+@pytest.mark.extended
 def test_small_endgames_are_solved():
     """With enough simulations, the root is proven and agrees with the solver."""
     solved = 0
@@ -120,6 +122,7 @@ def test_sample_positions_include_proven_wins():
     assert won >= 4
 
 
+@pytest.mark.extended
 def test_proven_loss_is_avoided():
     """Avoid a proven loss even if the evaluator also rates every alternative as lost."""
     checked = 0

@@ -35,6 +35,7 @@ def play_game(config: str, start: int, *, symmetric: bool, keep: bool):
     return found, evaluations
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize("symmetric", [False, True])
 def test_reuse_gives_identical_games_with_fewer_evaluations(config, symmetric):

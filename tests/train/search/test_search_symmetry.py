@@ -82,6 +82,7 @@ class RecordingEvaluator:
         return logits, np.full((n, t.players), 1 / t.players, dtype=np.float32)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_4p"])
 def test_planes_and_logits_use_the_same_symmetry(config):
     tables = tables_for(Config.parse(config))

@@ -126,6 +126,7 @@ def test_tactics_suite_has_enough_cases_and_low_random_success_rate(kind: str):
     assert mean(len(case.right) / case.choices for case in cases) < 0.3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("case", select_cases("turn"), ids=str)
 def test_one_turn_tactics_solutions_match_the_solver(case: Case):
     tables, state = case.load()
@@ -154,6 +155,7 @@ def test_two_turn_tactics_solutions_match_the_solver(case: Case):
         assert (value == best) == case.is_right(tables, state, choice)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("case", select_cases("reply")[::6], ids=str)
 def test_defensive_solutions_hold_for_four_turns(case: Case):
     tables, state = case.load()
@@ -164,12 +166,14 @@ def test_defensive_solutions_hold_for_four_turns(case: Case):
         assert (value >= 0) == case.is_right(tables, state, choice)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("make", [UniformEvaluator, ProgressEvaluator])
 @pytest.mark.parametrize("kind", KINDS)
 def test_search_solves_tactics(kind: str, make: MakeEvaluator):
     assert solve_rate(kind, make) >= REQUIRED[kind]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", KINDS)
 def test_negating_values_by_depth_is_detected(kind: str):
     assert solve_rate(kind, UniformEvaluator, SignByDepth) < REQUIRED[kind]

@@ -42,6 +42,7 @@ def test_anchor_error_widens_the_band_but_not_the_slope():
     assert all(point.error > 145 for point in smooth_ratings(*vague))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("gain", "allowed"), [(0, range(3)), (40, range(36, 41))])
 def test_only_a_real_gain_is_significant(gain, allowed):
     slopes = (measure_slope(*rate(np.linspace(0, 3 * gain, 20), seed)).gain for seed in range(40))

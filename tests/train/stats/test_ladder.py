@@ -126,6 +126,7 @@ def choose_moves(config: str, anchor: str, count: int = 24) -> list[int]:
 RELEASED_MOVES = json.loads(Path(__file__).with_name("anchor_moves.json").read_text())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("key", RELEASED_MOVES)
 def test_anchors_play_as_they_did_when_calibrated(key: str):
     """A failure means that ratings have changed their meaning. Do not record the moves again."""

@@ -158,6 +158,7 @@ def test_overshooting_newton_step_is_damped():
     assert rated["a"].elo == pytest.approx(1200 + 400 * math.log10(2000), abs=0.1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("opponents", [1, 2])
 def test_standard_errors_have_95_percent_coverage(opponents: int):
     """Eight players of known strength, a sparse random pairing, 300 tournaments."""

@@ -74,6 +74,7 @@ def test_duplicate_games_are_rejected():
         summarise({"a.jsonl": MATCHES, "b.jsonl": [swapped]}, "heuristic-2")
 
 
+@pytest.mark.extended
 @settings(derandomize=True, deadline=None)
 @given(st.lists(st.integers(0, 2), min_size=1, max_size=30), st.booleans())
 def test_match_json_round_trip(blocks: list[int], early: bool):

@@ -75,6 +75,7 @@ def play_run(seed: int, win_rate: float, generations: int) -> list[Match]:
     return matches
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("win_rate", [0.9, 1.0])
 @pytest.mark.parametrize("generations", [35, 50, 200])
 def test_long_run_of_decisive_promotions_converges(win_rate: float, generations: int):

@@ -51,6 +51,7 @@ def test_log_likelihood_ratio_matches_gaussian_formula():
     assert log_likelihood_ratio(histogram, 50) == pytest.approx(exact)
 
 
+@pytest.mark.extended
 @given(histograms)
 def test_log_likelihood_ratio_favors_nearer_hypothesis(histogram: tuple[int, ...]):
     seats = len(histogram) - 1
@@ -164,6 +165,7 @@ def acceptance_rate(distribution, challengers: int, seed: int) -> float:
     return accepted / challengers
 
 
+@pytest.mark.extended
 @given(histograms)
 def test_simulated_ratio_matches_implementation(histogram: tuple[int, ...]):
     many = log_likelihood_ratios(np.array([histogram]), 50)
@@ -173,12 +175,14 @@ def test_simulated_ratio_matches_implementation(histogram: tuple[int, ...]):
     assert mixed[0] == pytest.approx(test.compute_ratio(histogram), abs=1e-9)
 
 
+@pytest.mark.extended
 def test_simulated_acceptance_matches_implementation():
     distribution = block_distribution(2, 40, bias=100)
     (simulated,) = simulate_tests(np.random.default_rng(1), distribution, [promotion_test(1)], 2000)
     assert abs(acceptance_rate(distribution, 200, seed=2) - simulated.accepted) < 0.09
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("seats", "model"), EQUAL)
 def test_candidates_equal_to_champion_are_rarely_accepted(seats: int, model: dict[str, float]):
     distribution = distribution_with_score(seats, 1 / seats, **model)
@@ -193,6 +197,7 @@ def test_error_rate_holds_for_adversarial_distributions():
             assert simulate_tests(rng, distribution, [promotion_test(1)], 1000)[0].accepted <= 0.05
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("model", [{}, {"bias": 200.0}, {"affinity": 200.0}, {"correlation": 1.0}])
 def test_error_rate_holds_over_hundreds_of_equal_candidates(model: dict[str, float]):
     distribution = distribution_with_score(2, 0.5, **model)
@@ -208,12 +213,14 @@ def test_candidate_50_elo_stronger_is_accepted_within_300_games():
     assert outcome.games <= 300
 
 
+@pytest.mark.extended
 def test_candidate_20_elo_stronger_is_usually_accepted_in_the_300th_test():
     rng = np.random.default_rng(6)
     (outcome,) = simulate_tests(rng, block_distribution(2, 20), [build_test(300)], 500)
     assert outcome.accepted >= 0.85
 
 
+@pytest.mark.extended
 def test_negated_log_likelihood_ratio_is_detected(instead: ObjectPatcher):
     instead(log_likelihood_ratio, lambda h, elo: -log_likelihood_ratio(h, elo))
     with pytest.raises(AssertionError):

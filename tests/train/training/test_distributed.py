@@ -115,6 +115,7 @@ def test_two_rank_training_matches_single_process_after_twenty_steps(
             assert second[name].any() != fine_tune
 
 
+@pytest.mark.extended
 def test_group_batch_norm_matches_local_in_bfloat16(tmp_path: Path):
     rows = 3 + torch.randn(64, 4, 5, 5, generator=torch.Generator().manual_seed(1))
     single, shared = torch.nn.BatchNorm2d(4), torch.nn.BatchNorm2d(4)

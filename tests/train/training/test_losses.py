@@ -42,6 +42,7 @@ def random_outputs(batch: Batch, seed: int = 0) -> Outputs:
     return Outputs(*(torch.randn(shape, requires_grad=True) for shape in shapes))
 
 
+@pytest.mark.extended
 def test_head_losses_match_reference(batch: Batch):
     predicted = random_outputs(batch)
     sums, present = loss_sums(predicted, batch)

@@ -98,6 +98,7 @@ def test_only_rank_zero_output_is_forwarded(job: TrainingJob) -> None:
     assert parent.lines == [Heartbeat(), Progress(0, 2, "r", 0)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("dies", "message"),
     [
@@ -127,6 +128,7 @@ emit(line="failed", reason="connection closed by peer")
     assert "GPU-b" in end.reason
 
 
+@pytest.mark.extended
 def test_out_of_memory_restarts_with_smaller_micro_batches(
     job: TrainingJob, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -186,6 +188,7 @@ def test_stop_during_startup_returns_partial_result(job: TrainingJob) -> None:
     assert end == Finished(None, partial=True)
 
 
+@pytest.mark.extended
 def test_local_ranks_share_the_sample_cache(
     make_shard: MakeShard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
@@ -208,6 +211,7 @@ def test_local_ranks_share_the_sample_cache(
     assert first.read().games == second.read().games == 4
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("parts", "rows"), [(1, [16]), (4, [4] * 4), (64, [1] * 16)])
 def test_rank_reports_out_of_memory(
     parts: int, rows: list[int], make_shard: MakeShard, tmp_path: Path,

@@ -177,6 +177,7 @@ def test_learning_rate_zero_changes_nothing(job: MakeJob):
     assert all(torch.equal(tensor, two[name]) for name, tensor in one.items())
 
 
+@pytest.mark.extended
 def test_training_is_deterministic(job: MakeJob, tmp_path: Path):
     one = run(job(out_dir=str(tmp_path / "a"), new_rows=100))
     two = run(job(out_dir=str(tmp_path / "b"), new_rows=100))
@@ -278,6 +279,7 @@ def test_job_resumes_from_another_nodes_checkpoint(job: MakeJob, tmp_path: Path)
     assert ["from step 0" in note for note in notes] == [True, True]
 
 
+@pytest.mark.extended
 def test_damaged_checkpoint_is_reported_and_deleted(job: MakeJob, tmp_path: Path):
     checkpoints = tmp_path / "checkpoints"
     spec = job(checkpoint_dir=str(checkpoints), new_rows=50)
@@ -304,6 +306,7 @@ def test_stopped_job_publishes_nothing(job: MakeJob, tmp_path: Path, allowed_pol
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.extended
 def test_out_of_memory_splits_step_into_micro_batches(
     job: MakeJob, monkeypatch: pytest.MonkeyPatch
 ):
@@ -371,6 +374,7 @@ def test_missing_samples_or_invalid_parent_is_rejected(job: MakeJob, tmp_path: P
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.extended
 def test_mismatched_or_damaged_optimizer_state_is_rejected(job: MakeJob, small_parent: Weights):
     saved = continue_from(run(job(new_rows=50)))
     with pytest.raises(TrainingError, match=r"belongs to weights .*, not to parent"):
@@ -381,6 +385,7 @@ def test_mismatched_or_damaged_optimizer_state_is_rejected(job: MakeJob, small_p
         run(job(**saved))
 
 
+@pytest.mark.extended
 def test_full_disk_preserves_earlier_files(
     job: MakeJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -396,6 +401,7 @@ def test_full_disk_preserves_earlier_files(
     assert {path: path.read_bytes() for path in (tmp_path / "out").iterdir()} == before
 
 
+@pytest.mark.extended
 def test_job_without_parent_starts_from_seeded_weights(job: MakeJob):
     done = run(job(parent=None, new_rows=10, max_reuse=1, learning_rate=0, heads=()))
     info, network = load_weights(Path(done.path), HEX8)
@@ -430,6 +436,7 @@ def test_warmup_steps_do_not_depend_on_batch_size(rows: int) -> None:
     assert rate(6, last=rows // 4) < rate(6)
 
 
+@pytest.mark.extended
 def test_warmup_runs_only_for_new_optimizer(
     job: MakeJob, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ):
@@ -453,6 +460,7 @@ def test_warmup_runs_only_for_new_optimizer(
     assert rates[0] == pytest.approx(0.0025)
 
 
+@pytest.mark.extended
 def test_shards_are_exported_in_parallel(
     job: MakeJob, shard: Weights, make_shard: MakeShard, tmp_path: Path
 ):
@@ -502,6 +510,7 @@ def test_weight_average_is_longer_in_long_jobs(samples, batch_size, half_life) -
     assert choose_average_half_life(samples, batch_size) == half_life
 
 
+@pytest.mark.extended
 def test_small_network_uses_the_fused_kernels_on_any_cpu(job: MakeJob, monkeypatch) -> None:
     expected = run(job()).sha256
     monkeypatch.setattr("ringrift.train.training.trainer.has_native_bfloat16", lambda _: True)

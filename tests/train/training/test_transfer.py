@@ -33,6 +33,7 @@ def evaluate_start(network, config):
         return network.eval()(torch.from_numpy(planes), auxiliary=True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("source", ["hex8_2p", "square8_4p"])
 def test_every_configuration_can_be_reached(source):
     source = Config.parse(source)
@@ -76,6 +77,7 @@ def test_board_dependent_architecture_is_rejected():
         transfer_network(initial_network(SOURCE, 1, "tiny"), SOURCE, Config.parse("hex8_3p"))
 
 
+@pytest.mark.extended
 def test_job_writes_the_same_model_on_every_attempt(tmp_path):
     network = random_scout(SOURCE)
     info = WeightsInfo(config="hex8_2p", architecture=network.architecture, parent=None, run_id="")

@@ -19,6 +19,7 @@ def test_young_model_moves_from_outcomes_to_search_values(steps, recipe):
     assert choose_value_recipe(network) == pytest.approx(recipe)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_builtin_model_and_its_transfer_are_mature(config):
     _, network = load_weights(get_model_path(config.name), config)

@@ -32,6 +32,7 @@ def receive(*problems: ProblemView) -> ReceivedReport:
     return ReceivedReport(r.decode_report(body, r.NodeReport))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "kind", [it for it in kinds.KINDS.values() if it.local], ids=lambda it: it.code
 )

@@ -272,6 +272,7 @@ async def test_address_change_restarts_mdns(
     )
 
 
+@pytest.mark.extended
 async def test_tailscale_loop_reports_hints_and_errors(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:

@@ -72,6 +72,7 @@ def test_dial_order_prefers_recent_success_then_trust() -> None:
     assert book.addresses("n", 5) == tuple((host, 1) for host in order)
 
 
+@pytest.mark.extended
 def test_failed_address_backs_off_exponentially() -> None:
     book = AddressBook()
     book.add([hint("a", None), hint("b", None)], 0)

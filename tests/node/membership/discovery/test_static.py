@@ -56,6 +56,7 @@ def test_invalid_seed_error_names_entry_and_cause(entry: str, fix: str) -> None:
     assert "\n" not in message
 
 
+@pytest.mark.extended
 @given(st.text(max_size=40))
 def test_arbitrary_text_parses_or_raises_one_line_error(entry: str) -> None:
     try:

@@ -83,6 +83,7 @@ def test_inactive_tailnet_reports_its_state(state: str, reason: str) -> None:
     assert net.hints == ()
 
 
+@pytest.mark.extended
 def test_machine_count_is_limited() -> None:
     peers = {f"k{i}": machine(f"100.65.{i // 256}.{i % 256}") for i in range(10_000)}
     net = parse_tailscale_status(status(peers), 1)
@@ -90,6 +91,7 @@ def test_machine_count_is_limited() -> None:
     assert net.online == 10_000
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "data",
     [
@@ -112,6 +114,7 @@ def test_malformed_status_raises_short_error(data: bytes) -> None:
     assert len(str(caught.value)) < 300
 
 
+@pytest.mark.extended
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_raise_tailscale_error(data: bytes) -> None:
     with pytest.raises(TailscaleError):
@@ -159,6 +162,7 @@ async def test_stopped_daemon_is_not_an_error(script: Script) -> None:
     assert (await query_tailscale(7, SystemClock(), programs)).reason == "daemon is not running"
 
 
+@pytest.mark.extended
 async def test_hung_program_is_killed(script: Script, bounds: ConstantPatcher) -> None:
     bounds("ringrift.node.membership.tailscale", TAILSCALE_TIMEOUT_S=0.5)
     pid = script.path.with_name("pid")

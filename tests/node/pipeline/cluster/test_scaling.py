@@ -10,6 +10,7 @@ from ringrift.wire.job import ShardQuality
 from tests.support.node.state.cluster import CONFIG, Ledger, shard
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("interval_ms", [50, 2_000])
 def test_scale_does_not_depend_on_the_shard_size(interval_ms):
     ledger = Ledger.bootstrap()

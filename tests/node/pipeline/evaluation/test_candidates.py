@@ -220,6 +220,7 @@ def test_stage_that_keeps_restarting_falls_back() -> None:
     assert cluster.run(model).decision == "promoted"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size", [2, 3])
 @pytest.mark.parametrize("liar", ["n", "n1"])
 def test_one_liar_cannot_promote_in_an_uncertified_test(size: int, liar: str) -> None:
@@ -347,6 +348,7 @@ def separate_titles(cluster: PanelCluster) -> str:
     return small
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("cpu_nodes", [1, 3])
 def test_required_consensus_covers_the_cpu_champion(cpu_nodes: int) -> None:
     cluster = PanelCluster(cpu_nodes, consensus="required")

@@ -246,6 +246,7 @@ def finish_test(ledger: Ledger, model: str, win_rate: float) -> list[EvaluationW
     return played
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("state_format", "earlier_tests", "elo", "decision"),
     [

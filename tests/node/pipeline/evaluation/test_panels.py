@@ -42,6 +42,7 @@ def get_view(cluster: PanelCluster, model: str):
     return next(it for it in view.models if it.sha256 == model)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size", [3, 4, 9])
 def test_strong_candidate_is_certified(size: int) -> None:
     cluster, model = start(size)
@@ -63,6 +64,7 @@ def test_first_champion_is_certified_against_the_baseline() -> None:
     assert list(cluster.state.models.rows[model].matches) == [HEURISTIC]
 
 
+@pytest.mark.extended
 def test_liar_changes_no_verdict_and_is_quarantined_after_two_audits() -> None:
     cluster, weak = start(strength=WEAK)
     cluster.liars.add("n3")
@@ -322,6 +324,7 @@ def test_open_panel_survives_a_snapshot() -> None:
     assert restored.panels.rows == cluster.state.panels.rows
 
 
+@pytest.mark.extended
 def test_panel_certifies_a_small_gain_and_plays_the_baseline_with_more_simulations() -> None:
     cluster = PanelCluster()
     champion = cluster.crown()

@@ -131,6 +131,7 @@ def measure_share_effect(cluster: FeedbackCluster, loop: str) -> float:
     return enabled / measure_claimed_odds(cluster)
 
 
+@pytest.mark.extended
 def test_healthy_cluster_runs_jobs_with_the_default_settings() -> None:
     cluster = FeedbackCluster()
     cluster.challenge(EVEN_MATCH)
@@ -139,6 +140,7 @@ def test_healthy_cluster_runs_jobs_with_the_default_settings() -> None:
     assert (*get_intensity(training), training.weighting) == (3, 3e-3, 128, "uniform")
 
 
+@pytest.mark.extended
 def test_low_quality_reduces_training_intensity() -> None:
     cluster = FeedbackCluster()
     cluster.play(REPETITIVE, REPETITIVE)
@@ -147,6 +149,7 @@ def test_low_quality_reduces_training_intensity() -> None:
     assert get_intensity(start_training(cluster)) == (3, 3e-3, 128)
 
 
+@pytest.mark.extended
 def test_shard_of_duplicates_is_excluded_from_training() -> None:
     cluster = FeedbackCluster()
     poor, good = cluster.play(DUPLICATES, GOOD)
@@ -206,6 +209,7 @@ def test_rejections_raise_the_share_of_claimed_games() -> None:
     assert measure_share_effect(cluster, "promotion") == pytest.approx(1.6, rel=0.15)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("wins", "factor"),
     [((40, 70, 100, 130), 1.25), ((130, 100, 70, 40), 0.75)],

@@ -84,6 +84,7 @@ def test_games_without_a_trained_model_never_collapse(ledger: Ledger) -> None:
     assert play(ledger, 0, 300, source="untrained") is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("share", "max_changes"), [(0.74, 0), (0.8, 0), (0.9, 1), (0.97, 1)])
 def test_noise_neither_triggers_nor_ends_a_collapse(ledger: Ledger, share, max_changes) -> None:
     rng, changes, previous = random.Random(1), 0, None

@@ -91,6 +91,7 @@ def test_selfplay_leaves_room_in_the_queue_for_other_work() -> None:
     }
 
 
+@pytest.mark.extended
 def test_backpressure_lasts_until_the_low_watermark(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -203,6 +203,7 @@ def trigger_job(ledger: Ledger) -> TrainingWork:
     return due.payload
 
 
+@pytest.mark.extended
 def test_training_item_fits_the_command_size_limit() -> None:
     ledger = Ledger.bootstrap()
     for number in range(1, MAX_TRAINING_SHARDS + 20):
