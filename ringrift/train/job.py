@@ -31,7 +31,7 @@ from ringrift.train.base.gpus import (
     assigned_gpus,
     is_gpu_full,
 )
-from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
+from ringrift.train.base.process import NICENESS, limit_cpu_usage, retain_freed_memory
 from ringrift.train.training.multi_gpu import (
     is_group_member,
     open_process_group,
@@ -182,7 +182,9 @@ def main() -> int:
     except SpecError as error:
         lines.send(Failed(reason=str(error)))
         return 2
-    limit_cpu_usage(spec.threads)
+    # An operator or an upgrade waits for the full check, so it takes priority over running jobs.
+    is_awaited = isinstance(spec, CheckJob) and "variants" in spec.stages
+    limit_cpu_usage(spec.threads, 0 if is_awaited else NICENESS)
     retain_freed_memory()
     # A rank cannot stop gracefully, because it would wait for ranks that may have exited.
     on_parent_exit = _kill_self if is_group_member() else stop.set

@@ -16,6 +16,7 @@ import pytest
 from ringrift.node.worker.forkserver import SOCKET
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import GpuFullError, GpuOutOfMemoryError, GpuUnavailableError
+from ringrift.train.base.process import NICENESS
 from ringrift.train.data.shards import read_shard
 from ringrift.train.games.batch import read_carry
 from ringrift.train.games.selfplay import run_selfplay
@@ -378,3 +379,16 @@ def test_nested_signal_does_not_deadlock(tmp_path: Path) -> None:
 def test_failure_code_depends_on_exception_type(tmp_path: Path, error, code, gpu) -> None:
     failure = _build_failure(make_quick_job(tmp_path), error)
     assert (failure.code, failure.gpu) == (code, gpu)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("stage", "niceness"), [("rules", NICENESS), ("variants", 0)])
+def test_only_the_full_check_takes_priority_over_jobs(stage, niceness, tmp_path):
+    command = [sys.executable, "-m", "ringrift.train.job"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, cwd=tmp_path, bufsize=0) as job:
+        job.stdin.write(json.dumps({"kind": "check", "stages": [stage]}).encode() + b"\n")
+        job.stdout.readline()
+        actual = os.getpriority(os.PRIO_PROCESS, job.pid)
+        job.kill()
+    assert actual == max(niceness, os.nice(0))
