@@ -2,11 +2,10 @@
 
     python -m benchmarks.experiments.cpu_budget --out DIR [--cpu-seconds 2400] [--chart FILE]
 
-The node uses the `laptop` profile with one slot, on loopback. The CPU time covers every process
-that the node starts, and is attributed to the kind of job that is running. Whenever that time
-doubles, the self-play model is exported to DIR. Each export then plays `heuristic-3` at level 7.
-Each DIR is an independent run, and the same command resumes it. `--chart` needs `pip install
-matplotlib`.
+The node uses the `laptop` profile, on loopback. The CPU time covers every process that the node
+starts, and is divided equally among the jobs that are running. Whenever that time doubles, the
+self-play model is exported to DIR. Each export then plays `heuristic-3` at level 7. Each DIR is an
+independent run, and the same command resumes it. `--chart` needs `pip install matplotlib`.
 """
 
 import argparse
@@ -42,7 +41,6 @@ FIRST_EXPORT_S = 75
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 POLL_INTERVAL_S = 5.0
 VARIABLES = {
-    "RINGRIFT_WORKER_SLOTS": "1",
     "RINGRIFT_PEERS_LISTEN": "127.0.0.1",
     "RINGRIFT_DISCOVERY_MDNS": "false",
     "RINGRIFT_DISCOVERY_TAILSCALE": "false",
@@ -59,6 +57,10 @@ class Progress(msgspec.Struct):
     @property
     def total_cpu_s(self) -> float:
         return sum(self.cpu_s.values())
+
+    def charge(self, kinds: list[str], cpu_s: float) -> None:
+        for kind in kinds:
+            self.cpu_s[kind] = self.cpu_s.get(kind, 0.0) + cpu_s / len(kinds)
 
 
 def read_job_cpu_s(node_pid: int) -> float:
@@ -98,7 +100,7 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
         (options.out / "node.log").open("a") as log,
         subprocess.Popen(
             (*command, "--port-offset", str(options.port_offset)),
-            env=os.environ | VARIABLES,
+            env=os.environ | VARIABLES | {"RINGRIFT_WORKER_SLOTS": str(options.slots)},
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -111,11 +113,10 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
                 export = get_export_path(options.out, time_s)
                 while not export.exists():
                     status = await_status(client, node)
-                    running = (item.kind for item in status.work if item.state == "claimed")
-                    kind = next(running, "other")
+                    running = [item.kind for item in status.work if item.state == "claimed"]
                     used_s = max(0.0, read_job_cpu_s(status.pid) - counted[status.pid])
                     counted[status.pid] += used_s
-                    progress.cpu_s[kind] = progress.cpu_s.get(kind, 0.0) + used_s
+                    progress.charge(running or ["other"], used_s)
                     progress.games = status.configs[0].games
                     progress.games_at_export[time_s] = progress.games
                     with atomic_write(saved) as file:
@@ -161,6 +162,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--out", type=Path, required=True, help="the run's directory")
     parser.add_argument("--cpu-seconds", type=int, default=2400, help="the budget for jobs")
+    parser.add_argument("--slots", type=int, default=1, help="the number of concurrent jobs")
     parser.add_argument("--games", type=int, default=100, help="the length of each match")
     parser.add_argument("--chart", type=Path, help="draw the results in this SVG file")
     parser.add_argument("--port-offset", type=int, default=700)
