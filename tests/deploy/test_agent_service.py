@@ -181,6 +181,16 @@ def test_only_a_passed_known_answer_check_succeeds(layout: Layout, doctor, error
         assert checks.check_answers(layout, RELEASE) is None
 
 
+@pytest.mark.parametrize("failing", [*checks.SIMULATED_SEEDS, None])
+def test_any_failed_simulation_rejects_the_release(layout: Layout, failing) -> None:
+    module = layout.current / "lib/python3/site-packages" / checks.SIMULATION_MODULE
+    module.parent.mkdir(parents=True)
+    module.touch()
+    (layout.current / "bin/ringrift").write_text(f'#!/bin/sh\n[ "$3" != --replay={failing} ]')
+    with pytest.raises(AgentError) if failing else nullcontext():
+        checks.simulate(layout, RELEASE)
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("keep_data", [False, True])
 def test_erase_deletes_only_its_own_files(layout: Layout, tmp_path: Path, keep_data: bool) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.releases import has_module
@@ -56,7 +57,11 @@ def simulate(layout: Layout, release: str) -> None:
     directory = layout.releases / release
     if not has_module(directory, SIMULATION_MODULE):
         return
-    for seed in SIMULATED_SEEDS:
+
+    def replay(seed: int) -> None:
         options = ["--tier=pipeline", f"--replay={seed}"]
         command = [directory / "bin" / "ringrift", "sim", *options]
         run("The simulation of its controllers", command, timeout_s=SIMULATION_TIMEOUT_S)
+
+    with ThreadPoolExecutor(len(SIMULATED_SEEDS)) as pool:
+        list(pool.map(replay, SIMULATED_SEEDS))  # Reading the results raises the first error.
