@@ -9,6 +9,7 @@ imported only after the spec has been read.
 """
 
 import faulthandler
+import gc
 import os
 import signal
 import sys
@@ -206,6 +207,7 @@ def _check(spec: CheckJob, context: JobContext) -> Finished:
     from ringrift.train.runner.precompile import compile_kernels, list_check_kernels
 
     compile_kernels(context, time.sleep, list_check_kernels(spec))
+    gc.freeze()  # The cases would spend 5% of their time scanning PyTorch's objects.
     return run_check(spec, context, run_job)
 
 

@@ -47,6 +47,8 @@ MAX_BFLOAT16_ERROR = 0.02
 _CHECK_BATCH, _CHECK_BATCH_CUDA = 32, 512
 _USUAL_CHOICES = 45
 _CHECK_ROUNDS = 20
+_MIN_CHECK_ROUNDS = 3
+_CLEAR_RATIO = 1.5
 _CHECK_SECONDS = 0.5
 _MIN_TORCH_SPEEDUP = 1.25
 """Minimum speedup at which PyTorch is preferred to the fused kernels.
@@ -546,11 +548,13 @@ def _is_faster(
         backend(planes)  # warm up: compile or load kernels and allocate memory
     best = [float("inf")] * 2
     started = time.perf_counter()
-    for _ in range(_CHECK_ROUNDS):
+    for rounds in range(1, _CHECK_ROUNDS + 1):
         for i, backend in enumerate((one, other)):
             start = clock()
             backend(planes)
             best[i] = min(best[i], clock() - start)
-        if time.perf_counter() - started > _CHECK_SECONDS:
+        faster, slower = sorted((min_speedup * best[0], best[1]))
+        is_clear = rounds >= _MIN_CHECK_ROUNDS and slower > _CLEAR_RATIO * faster
+        if is_clear or time.perf_counter() - started > _CHECK_SECONDS:
             break
     return min_speedup * best[0] < best[1]
