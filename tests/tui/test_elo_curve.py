@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.experiments.curves import CurveRun
-from ringrift.node.health.learning_verdict import classify_trend
+from ringrift.node.health.learning_verdict import add_learning_verdict, classify_trend
 from ringrift.node.pipeline.models import ratings
 from ringrift.node.pipeline.training import retirement
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
-from ringrift.wire.views import GainView, TrendView
+from ringrift.wire.views import GainView, StageAgeView, TrendView
 from ringrift.wire.views.curves import build_curve
 from tests.support.node.state.consumers import reload
 from tests.support.tui.dashboard import PureDashboard
@@ -53,6 +53,16 @@ def test_dashboard_and_status_give_the_same_verdict(gain, models, idle_s, verdic
 )
 def test_imprecise_or_outdated_trend_is_not_a_plateau(error, games, verdict):
     assert classify_trend(TrendView(GainView(5, error), 500, 1000), games) == verdict
+
+
+@pytest.mark.parametrize(
+    ("games", "uptime_s", "verdict"),
+    [(0, 30, "too_little_data"), (0, 4000, "not_training"), (500, 30, "not_training")],
+)
+def test_new_configuration_gets_an_hour_for_its_first_games(games, uptime_s, verdict):
+    stages = (StageAgeView("SELFPLAY", None, 600, busy=False, uptime_s=uptime_s),)
+    config = replace(SyntheticCluster(nodes=1).status().configs[0], games=games, stages=stages)
+    assert add_learning_verdict(config, None, ()).learning == verdict
 
 
 @pytest.mark.extended

@@ -47,4 +47,6 @@ def _is_idle(config: ConfigView) -> bool:
         return True
     stages = [it for it in config.stages or () if it.name in ("SELFPLAY", "TRAINING")]
     ages = [0.0 if it.busy else it.age_s for it in stages]
+    if not config.games:  # It may be waiting for its first turn.
+        ages += [it.uptime_s for it in stages]
     return all(age_s is None or age_s > MIN_IDLE_S for age_s in ages)
