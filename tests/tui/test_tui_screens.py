@@ -166,6 +166,14 @@ def test_healthy_internals_fold_into_one_line(cluster):
     assert "loop-0" in screen.text
 
 
+def test_drained_cluster_does_not_show_zero_replicas():
+    cluster = SyntheticCluster(nodes=1)
+    status = cluster.status()
+    replicas = replace(status.replicas, wanted=0, unavailable=0, under_replicated=0)
+    cluster.status = lambda: replace(status, replicas=replicas)
+    assert "no active node" in PureDashboard(cluster, "health").text
+
+
 def test_work_shows_remote_progress_and_wait_reasons(cluster):
     screen = PureDashboard(cluster, "work")
     assert "of 256 samples · 2.20/s · loss 1.74 / 0.36" in screen.find_line("#2 ")
