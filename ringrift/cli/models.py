@@ -257,26 +257,33 @@ def rollback(
     /,
     *,
     title: Title = "champion",
+    yes: Annotated[bool, flag("Do not ask for confirmation if no champion would remain.")] = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Undo the latest promotion.
 
     Rejects the champion and its descendants, and cancels jobs that use them. Self-play and training
-    continue from the previous champion. To undo a rollback, promote the model again.
-    Rolling back the CPU champion keeps a champion that needs a GPU.
+    continue from the previous champion. To undo a rollback, promote the model again; its
+    descendants stay rejected. Rolling back the CPU champion keeps a champion that needs a GPU.
     """
-    _change_champion(target, parse_config_name(config), None, title, as_json)
+    _change_champion(target, parse_config_name(config), None, title, as_json, yes=yes)
 
 
 def _change_champion(
-    target: Target, config: str, model: str | None, title: actions.TitleName, as_json: bool
+    target: Target,
+    config: str,
+    model: str | None,
+    title: actions.TitleName,
+    as_json: bool,
+    *,
+    yes: bool = False,
 ) -> None:
     # Earlier releases reject the field, so the default is not sent.
     request = actions.SetChampion(config, model, title=UNSET if title == "champion" else title)
     with open_client(target) as client:
         outdated = client.status().active_format is None
-        submit(client, request, as_json=as_json)
+        submit(client, request, yes=yes, as_json=as_json)
     if outdated:
         warn(
             "This node runs an earlier release, so only the champion changed. Resetting the "

@@ -13,6 +13,7 @@ from ringrift.wire.actions import (
     ResetCircuits,
     RestartNode,
     RevokeMember,
+    SetChampion,
     SetNodeMode,
     SetTiming,
     TransferLeadership,
@@ -25,7 +26,7 @@ from ringrift.wire.work_kinds import WORK_KINDS
 class ActionWarning:
     """A consequence that the operator should see before an action is submitted."""
 
-    code: Literal["quorum", "last_worker", "unreachable"]
+    code: Literal["quorum", "last_worker", "unreachable", "last_champion"]
     message: str
 
 
@@ -81,6 +82,7 @@ def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWa
         *_check_quorum_loss(status, action),
         *_check_last_worker(status, action),
         *_check_delay(status, action),
+        *_check_last_champion(status, action),
     )
 
 
@@ -169,3 +171,19 @@ def _active_kinds(node: NodeView) -> tuple[str, ...]:
     if not node.alive or node.mode != "active":
         return ()
     return WORK_KINDS if node.kinds is None else node.kinds
+
+
+def _check_last_champion(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+    if not isinstance(action, SetChampion) or action.model is not None:
+        return
+    if status.active_format is None:  # Release 0.1.0 rejects no descendants.
+        return
+    config = next((each for each in status.configs if each.name == action.config), None)
+    if config is None or config.champion is None or config.champion_before is not None:
+        return
+    if action.title != "cpu-champion" or config.cpu_champion == config.champion:
+        yield ActionWarning(
+            "last_champion",
+            f"{config.name} has no previous champion. A rollback leaves it without one, and "
+            "rejects every model trained from the current champion.",
+        )

@@ -56,11 +56,11 @@ def select_node(client: "Client", status: "StatusView", target: Target, name: st
 
 
 def confirm_warnings(warnings: Sequence[ActionWarning], *, yes: bool) -> None:
-    """Print warnings. On a terminal, a loss of quorum requires confirmation unless `yes` is set."""
+    """Print warnings. On a terminal, the severe ones require confirmation unless `yes` is set."""
     for warning in warnings:
         warn(warning.message)
-    needs_confirmation = any(warning.code == "quorum" for warning in warnings) and not yes
-    if needs_confirmation and sys.stdin.isatty():
+    is_severe = any(warning.code in ("quorum", "last_champion") for warning in warnings)
+    if is_severe and not yes and sys.stdin.isatty():
         ask_to_continue()
 
 
