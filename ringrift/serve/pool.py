@@ -157,7 +157,8 @@ class WorkerPool:
         self._wake_workers()
         await job.done.wait()
         if not isinstance(job.outcome, Reply):
-            raise ModelUnavailableError(f"Cannot load {model.path}. {job.outcome}")
+            reason = job.outcome or "The server is stopping."
+            raise ModelUnavailableError(f"Cannot load {model.path}. {reason}")
         if job.outcome.status != 200:
             raise ModelReferenceError(job.outcome.body.decode())
 
