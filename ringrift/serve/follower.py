@@ -41,7 +41,7 @@ It raises `ModelUnavailableError` if a worker failed, and another `ModelError` f
 class _LoadFailure:
     """The consecutive failures of one model. `retry_at` is infinite if the model is unusable."""
 
-    sha256: str
+    reference: str
     error: str
     count: int
     retry_at: float
@@ -54,6 +54,7 @@ class _Subscription:
     Attributes:
         text: The reference that selected `model`.
         follows: The reference that replaces the model, such as `champion`, as it was written.
+        fallback: The reference that applies while `follows` matches no model.
         error: Why the latest update failed.
         failure: The last model that failed to load.
         is_behind: Whether the cluster last listed another model than `model`.
@@ -62,6 +63,7 @@ class _Subscription:
     text: str
     model: ResolvedModel
     follows: str | None = None
+    fallback: str | None = None
     error: str | None = None
     failure: _LoadFailure | None = None
     is_behind: bool = False
@@ -75,8 +77,7 @@ class ModelFollower:
     """Keeps one model per game configuration.
 
     A plain `champion`, `cpu-champion` or `latest` covers each configuration that has such a model,
-    and a plain `builtin` covers all the others until they have one. Any other reference takes
-    precedence.
+    and a plain `builtin` covers all the others. Any other reference takes precedence.
 
     `load_all` and `refresh` block, and must be called from one thread at a time.
 
@@ -183,7 +184,7 @@ class ModelFollower:
         self._subscriptions[model.config] = _Subscription(text, model, text if is_moving else None)
 
     def _subscribe_rest(self, fallback: str, follows: str | None, config: str | None) -> None:
-        """Serve each remaining configuration, with `fallback` until `follows` has a model."""
+        """Serve each remaining configuration, with `fallback` while `follows` has no model."""
         views: dict[str, ModelView] = {}
         if follows is not None:
             with suppress(ModelError):  # The first refresh reports it.
@@ -193,6 +194,7 @@ class ModelFollower:
             if name not in self._subscriptions and only in (None, name):
                 self._subscribe(follows if follows and name in views else fallback, name)
                 self._subscriptions[name].follows = follows
+                self._subscriptions[name].fallback = fallback
 
     def _list_live_models(self, kind: str) -> dict[str, ModelView] | ModelError:
         try:
@@ -209,30 +211,32 @@ class ModelFollower:
         assert follows is not None
         if isinstance(listing, ModelError):
             return str(listing)
-        if (listed := listing.get(current.config)) is None:
-            is_waiting = subscription.text != follows
-            return (
-                None if is_waiting else f"The cluster no longer has a model that matches {follows}."
-            )
-        subscription.is_behind = listed.sha256 != current.sha256
+        if (listed := listing.get(current.config)) is not None:
+            text = follows
+            wanted = listed.sha256
+        elif subscription.fallback is not None:
+            text = wanted = subscription.fallback
+        else:
+            return f"The cluster no longer has a model that matches {follows}."
+        subscription.is_behind = wanted not in (current.sha256, subscription.text)
         if not subscription.is_behind:
             return None
         failure = subscription.failure
-        if failure is not None and failure.sha256 != listed.sha256:
+        if failure is not None and failure.reference != wanted:
             failure = None
         if failure is not None and self._clock() < failure.retry_at:
             return failure.error
         try:
-            model = self._registry.resolve(listed.sha256, current.config)
+            model = self._registry.resolve(wanted, current.config)
         except ModelError as error:
             return str(error)
         try:
             load(model)
         except ModelError as error:
-            subscription.failure = self._record_failure(model, error, failure)
+            subscription.failure = self._record_failure(wanted, model, error, failure)
             return str(error)
         self._log_loaded(model)
-        subscription.text = follows
+        subscription.text = text
         subscription.model = model
         subscription.failure = None
         subscription.is_behind = False
@@ -249,14 +253,14 @@ class ModelFollower:
                 log.warning(f"the model is {slow}", model=model.label, fix=fix)
 
     def _record_failure(
-        self, model: ResolvedModel, error: ModelError, previous: _LoadFailure | None
+        self, reference: str, model: ResolvedModel, error: ModelError, previous: _LoadFailure | None
     ) -> _LoadFailure:
         count = 1 if previous is None else previous.count + 1
         # A file that the node deleted in the meantime may be obtained again.
         may_recover = isinstance(error, ModelUnavailableError) or not model.path.exists()
         delay_s = compute_backoff_s(count, FIRST_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
         retry_at = self._clock() + delay_s if may_recover else math.inf
-        return _LoadFailure(model.sha256, str(error), count, retry_at)
+        return _LoadFailure(reference, str(error), count, retry_at)
 
 
 def _load_initial_model(model: ResolvedModel, load: Load) -> None:

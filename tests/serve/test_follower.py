@@ -91,6 +91,19 @@ def test_builtin_models_serve_each_configuration_until_it_has_a_champion(referen
     assert [status.error for status in follower.describe()] == [None] * 12
 
 
+def test_builtin_model_replaces_a_rolled_back_first_champion():
+    registry, loaded = FakeRegistry({"hex8_2p": "a"}), []
+    follower = start(registry, "champion", "builtin")
+    for champions in (ModelUnavailableError("not running"), {"hex8_2p": "a"}, {}, {}):
+        registry.champions = champions
+        follower.refresh(loaded.append)
+    assert [model.sha256 for model in loaded] == ["builtin"]
+    assert not any(status.stale for status in follower.describe())
+    registry.champions = {"hex8_2p": "a"}
+    follower.refresh(ignore)
+    assert list_served(follower)["hex8_2p"] == "a"
+
+
 def test_builtin_models_serve_while_the_node_is_unreachable():
     registry = FakeRegistry(ModelUnavailableError("not running"))
     follower = start(registry, "champion", "builtin")
