@@ -14,12 +14,12 @@ LEGEND = (
     "Seat wins count only games from the standard start; their number is in parentheses.\n"
     "MOVES is the mean game length without forced passes."
 )
-_HEADER = ("CONFIG", "GAMES", "SEAT WINS", "MOVES", "VICTORIES")
+_HEADER = ("CONFIG", "RECENT GAMES", "SEAT WINS", "MOVES", "VICTORIES")
 
 
 def format_game_stats(configs: Iterable[ConfigView]) -> list[str]:
     """Format a table with one row for each configuration."""
-    return format_table(_HEADER, map(_format_row, configs), right=("GAMES", "MOVES"))
+    return format_table(_HEADER, map(_format_row, configs), right=("RECENT GAMES", "MOVES"))
 
 
 def _format_row(config: ConfigView) -> tuple[str, ...]:

@@ -18,7 +18,13 @@ VERDICTS: Final = {
 
 def format_gain(gain: GainView | None) -> str:
     """Format an Elo difference with its 95% margin."""
-    return text.UNKNOWN if gain is None else f"{round(gain.elo):+} ±{gain.margin:.0f}"
+    if gain is None:
+        return text.UNKNOWN
+    return "same model" if _is_same_model(gain) else f"{round(gain.elo):+} ±{gain.margin:.0f}"
+
+
+def _is_same_model(gain: GainView) -> bool:
+    return gain.elo == 0 and gain.margin < 1
 
 
 def format_learning(config: ConfigView) -> str:
@@ -58,7 +64,7 @@ def describe_learning(status: StatusView, config: ConfigView) -> list[str]:
     if gain := get_current_gain(config):
         facts[0] += f": {format_gain(gain)} Elo per doubling of games"
     if lead := get_builtin_lead(config):
-        is_builtin = lead.elo == 0 and lead.margin < 1
+        is_builtin = _is_same_model(lead)
         facts.append("champion is built-in" if is_builtin else f"{format_gain(lead)} vs built-in")
     if gain and (doubling := describe_doubling(status, config)):
         facts.append(f"next doubling: {doubling}")
@@ -67,10 +73,12 @@ def describe_learning(status: StatusView, config: ConfigView) -> list[str]:
 
 def summarize_learning(status: StatusView) -> list[str]:
     """Describe the only configuration, or group several by their verdicts."""
-    if len(status.configs) == 1:
-        return describe_learning(status, status.configs[0])
+    configs = [config for config in status.configs if not config.removed]
+    if len(configs) == 1:
+        return describe_learning(status, configs[0])
     facts: list[str] = []
     for verdict, words in VERDICTS.items():
-        if names := [config.name for config in status.configs if config.learning == verdict]:
-            facts.append(f"{names[0] if len(names) == 1 else len(names)} {words}")
+        if names := [config.name for config in configs if config.learning == verdict]:
+            subject = names[0] if len(names) == 1 else f"{len(names)} configs"
+            facts.append(f"{subject}: {words}")
     return facts

@@ -102,7 +102,7 @@ def format_status_line(status: StatusView) -> str:
     """Summarize the node's status on one line."""
     parts: list[str] = []
     for config in status.configs:
-        if config.waits_for or (config.games == 0 and config.mode == "paused"):
+        if config.waits_for or (config.games == 0 and not config.is_scheduled):
             continue
         summary = f"{config.name}: {plural(config.games, 'game')}"
         if config.current_games_per_s is not None:
@@ -171,7 +171,7 @@ def format_ratings(models: ModelsView, config: str) -> Iterator[str]:
 
 def _format_intro(status: StatusView, models: ModelsView) -> Iterator[str]:
     games = sum(config.games for config in status.configs)
-    names = ", ".join(config.name for config in status.configs if config.mode == "active")
+    names = ", ".join(config.name for config in status.configs if config.is_scheduled)
     trains = f", training {names}" if names else ""
     yield f"node {status.name} ({status.profile}), process {status.pid}{trains}"
     if games or models.models:

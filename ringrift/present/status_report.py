@@ -186,7 +186,7 @@ def _wrap_fix(problem: ProblemView, columns: int) -> Block:
 
 
 def _format_configs(status: StatusView, width: int | None) -> Block:
-    configs = sorted(status.configs, key=lambda config: (config.mode != "active", -config.games))
+    configs = sorted(status.configs, key=lambda config: (not config.is_scheduled, -config.games))
     return format_table(
         ("CONFIG", "GAMES", "SPEED", "GEN", "CHAMPION", "ELO ±95%", "NEXT TRAINING"),
         (
@@ -226,6 +226,8 @@ def _format_learning(status: StatusView) -> Block:
 def _format_next_training(config: ConfigView) -> str:
     if config.mode == "paused":
         return "paused"
+    if config.removed:
+        return "not selected"
     if config.waits_for is not None:
         return f"waits for {config.waits_for}"
     if config.fine_tuning_games_due is not None:

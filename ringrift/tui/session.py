@@ -136,7 +136,8 @@ class Session:
     ) -> list[Line]:
         """Draw the current page without the header and footer."""
         if self._config not in data.configs:
-            self._config = next(iter(data.configs), "")
+            names = sorted(data.configs, key=lambda name: not data.configs[name].is_scheduled)
+            self._config = next(iter(names), "")
         self.state.tables.setdefault(CONFIG_TABLE, TableState()).cursor = self._config
         self.frame = Frame(data, self.route, self.state, width, height, self._config, plain)
         lines = self.page.draw(self.frame)

@@ -65,6 +65,17 @@ def test_new_configuration_gets_an_hour_for_its_first_games(games, uptime_s, ver
     assert add_learning_verdict(config, None, ()).learning == verdict
 
 
+def test_removed_configuration_is_neither_summarized_nor_selected():
+    cluster = SyntheticCluster(nodes=1, configs=2)
+    first, second = cluster.status().configs
+    removed = add_learning_verdict(replace(first, removed=True), None, ())
+    status = replace(cluster.status(), configs=(removed, replace(second, learning="no_gain")))
+    cluster.status = lambda: status
+    assert removed.learning == "not_training"
+    for screen in (PureDashboard(cluster, "models").text, "".join(format_screen(status, 80, 24))):
+        assert "no measurable gain" in screen and "not training" not in screen
+
+
 @pytest.mark.extended
 def test_stopped_run_shows_no_daily_gain():
     screen = PureDashboard(RatedCluster(simulate(150), 160_000), size=(160, 50)).text

@@ -592,6 +592,7 @@ def _build_config_view(
         rows_due=observed.shares.required_samples.get(row.name),
         game_stats=observed.game_stats.get(row.name),
         waits_for=waits_for,
+        removed=settings is not None and row.name not in settings.configs,
         fine_tuning_games_due=None if shortfall is None else shortfall.games,
         candidates=build_candidate_views(state, observed, row.name),
         cpu_champion=None if cpu_champion is None else cpu_champion.sha256,

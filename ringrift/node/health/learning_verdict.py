@@ -43,7 +43,7 @@ def classify_trend(trend: TrendView, games: int) -> LearningVerdict:
 
 
 def _is_idle(config: ConfigView) -> bool:
-    if config.mode == "paused" or config.waits_for is not None:
+    if not config.is_scheduled or config.waits_for is not None:
         return True
     stages = [it for it in config.stages or () if it.name in ("SELFPLAY", "TRAINING")]
     ages = [0.0 if it.busy else it.age_s for it in stages]

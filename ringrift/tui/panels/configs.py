@@ -53,7 +53,7 @@ def get_stage_age(config: ConfigView, name: str) -> StageAge:
     if stage.age_s is None:
         return StageAge(dim("·"), dim("not yet"))
     label, used = text.about(stage.age_s), stage.age_s / max(stage.limit_s, 1.0)
-    if config.mode == "paused":
+    if not config.is_scheduled:
         return StageAge(dim("‖"), dim(label), stage.age_s)
     if used > 1 and stage.uptime_s is not None and stage.uptime_s < stage.limit_s:
         return StageAge(dim("·"), dim(label), stage.age_s)  # The cluster was stopped meanwhile.
@@ -66,6 +66,8 @@ def get_stage_age(config: ConfigView, name: str) -> StageAge:
 def format_config_name(data: ClusterData, config: ConfigView) -> Line:
     if config.mode == "paused":
         return join(dim(f"{config.name} ‖"))
+    if config.removed:
+        return join(dim(config.name))
     return join(Span(config.name, get_problem_style(data.worst_problems.get(config.name))))
 
 

@@ -63,8 +63,8 @@ def _draw_gain(data: ClusterData) -> list[Line]:
 
 def _draw_first_champion(data: ClusterData) -> list[Line]:
     """Show the first champion's rating or, before that, the progress toward it."""
-    configs = [config for config in data.status.configs if config.mode == "active"]
-    for config in sorted(data.status.configs, key=lambda config: config.mode != "active"):
+    configs = [config for config in data.status.configs if config.is_scheduled]
+    for config in sorted(data.status.configs, key=lambda config: not config.is_scheduled):
         if (rating := config.champion_rating) is not None and rating.elo is not None:
             top, middle, bottom = draw_digits(f"{rating.elo:.0f}", theme.GOLD)
             margin, _, label = text.elo(rating).partition(" ")[2].partition(" ")
@@ -74,6 +74,8 @@ def _draw_first_champion(data: ClusterData) -> list[Line]:
                 join(bottom, dim(f" {label}")),
             ]
             return panel("CHAMPION", [*body, dim(config.name)], GAIN_WIDTH)
+    if any(config.champion for config in configs):
+        return panel("CHAMPION", ["", "Not rated yet"], GAIN_WIDTH)
     lines: list[Content] = [dim("No active configuration")]
     if any(config.generation for config in configs):
         lines = ["Evaluating the first models"]

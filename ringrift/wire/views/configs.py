@@ -127,6 +127,7 @@ class ConfigView(View, frozen=True):
         cpu_champion_before: The model that a rollback of a separate CPU champion would restore.
         learning: Whether training makes the models stronger. None from older nodes.
         trend: The gain per doubling of games and over the built-in model, once ratings are fitted.
+        removed: Whether `pipeline.configs` omits it, so that no further jobs are scheduled.
     """
 
     name: str
@@ -154,6 +155,12 @@ class ConfigView(View, frozen=True):
     cpu_champion_before: str | None = None
     learning: LearningVerdict | None = None
     trend: TrendView | None = None
+    removed: bool = False
+
+    @property
+    def is_scheduled(self) -> bool:
+        """Whether it is neither paused nor removed from `pipeline.configs`."""
+        return self.mode == "active" and not self.removed
 
     @property
     def current_games_per_s(self) -> float | None:
@@ -166,7 +173,7 @@ class ConfigView(View, frozen=True):
 
         A stage is the bottleneck while its input accumulates. Otherwise it waits for self-play.
         """
-        if self.mode == "paused" or self.waits_for is not None:
+        if not self.is_scheduled or self.waits_for is not None:
             return None
         if self.new_rows is None or self.rows_due is None:
             return None

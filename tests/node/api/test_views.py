@@ -281,6 +281,15 @@ def test_metrics_omit_unknown_values() -> None:
     assert render_metrics(None) == b""
 
 
+def test_status_marks_a_configuration_that_the_settings_omit() -> None:
+    ledger = Ledger.bootstrap()
+    for selected in (CONFIG, "square19_4p"):
+        shares = Shares({}, {}, {}, settings=PipelineSettings(configs=(selected,)))
+        observation = dataclasses.replace(make_observation(), shares=shares)
+        (config,) = make_status(ledger, observation).configs
+        assert config.removed == (selected != CONFIG)
+
+
 def test_status_reports_the_games_that_fine_tuning_waits_for() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(
