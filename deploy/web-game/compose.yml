@@ -1,5 +1,14 @@
 # Replaces the AI service in the RingRift web game's Compose files. Needs Compose 2.24 or newer.
 # Copy this directory into the game's checkout as `ringrift`. See docs/guides/web-game.md.
+#
+# To serve your own model, run `ringrift models export hex8_2p:cpu-champion hex8_2p.safetensors`,
+# and build an image from this Dockerfile:
+#
+#     FROM ringrift
+#     COPY --chmod=644 hex8_2p.safetensors /
+#
+# Set AI_IMAGE to that image, and add /hex8_2p.safetensors before `builtin` in `command`. To change
+# or roll back the model, change AI_IMAGE and follow the guide's upgrade steps.
 
 x-move-server: &move-server
   image: ${AI_IMAGE:-ringrift}
