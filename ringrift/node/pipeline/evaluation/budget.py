@@ -12,6 +12,8 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
 from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
+from ringrift.train.stats.panel.verdict import find_median_report
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM
 from ringrift.wire.work_kinds import WORK_KINDS
 
@@ -53,7 +55,13 @@ def is_likely_winner(state: ClusterState, model: Model) -> bool:
     played = model.matches.get(opponent or "")
     if played is None:
         return model.imported is not UNSET
-    return rules.leads_by(played.histogram, CLEAR_LEAD_ELO)
+    histogram = played.histogram
+    if (panel := state.panels.find_open(model.sha256)) is not None:
+        evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
+        # One liar could otherwise keep an equal candidate ahead, and spend hours of the budget.
+        if evidence.disputed and (reports := list_counted(evidence, opponent)):
+            histogram = find_median_report(reports).histogram
+    return rules.leads_by(histogram, CLEAR_LEAD_ELO)
 
 
 def can_afford_rating_match(

@@ -127,6 +127,11 @@ def compute_win_rate(totals: MatchTotals) -> float:
     return Score(totals.histogram).score or 0.0
 
 
+def find_median_report(reports: Sequence[MatchTotals]) -> MatchTotals:
+    """Return the report with the median win rate, or the lower of the two middle ones."""
+    return sorted(reports, key=compute_win_rate)[(len(reports) - 1) // 2]
+
+
 def pool_match(evidence: Evidence, opponent: str | None) -> Score | None:
     """Return the sum of the counted results against an opponent, or None if there are none."""
     counted = list_counted(evidence, opponent)
@@ -147,9 +152,7 @@ def _count_baseline_match(evidence: Evidence, opponent: str) -> Score | None:
     whole = [it for it in list_counted(evidence, opponent) if sum(it.histogram) >= terms.openings]
     if len(whole) < compute_quorum(len(terms.members)):
         return None
-    return _add_diversity(
-        sorted(whole, key=compute_win_rate)[(len(whole) - 1) // 2].histogram, whole
-    )
+    return _add_diversity(find_median_report(whole).histogram, whole)
 
 
 def _add_diversity(histogram: tuple[int, ...], reports: Sequence[MatchTotals]) -> Score:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from ringrift.consensus import verify_certificate
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.pipeline.evaluation import panels
+from ringrift.node.pipeline.evaluation.budget import is_likely_winner
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
@@ -77,6 +78,16 @@ def test_liar_changes_no_verdict_and_is_quarantined_after_two_audits() -> None:
     view = get_view(cluster, strong)
     counted = sum(member.games for member in view.panel.members if not member.excluded)
     assert next(it.games for it in view.matches if it.opponent == verdict.against) == counted
+
+
+@pytest.mark.parametrize(("strength", "is_likely"), [(0.48, False), (0.7, True)])
+def test_disputed_lead_is_that_of_the_median_member(strength: float, is_likely: bool) -> None:
+    cluster, model = start(strength=strength)
+    cluster.liars.add("n3")
+    while "audit" not in [stage.kind for stage in cluster.state.panels.rows[model].stages]:
+        cluster.play_stage(model)
+        cluster.lead()
+    assert is_likely_winner(cluster.state, cluster.state.models.rows[model]) == is_likely
 
 
 def test_old_audit_failure_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
