@@ -101,7 +101,9 @@ def measure_core_time(state: ClusterState, config: str) -> CoreTime:
                     evaluation_s += charged_s
                     other_s += core_s - charged_s
                 else:
-                    other_s += core_s
+                    # Only the last attempt is timed. Where hosts vanish every few minutes, the
+                    # lost attempts play over a third of the games.
+                    other_s += core_s * max(1, item.attempts)
     # A separate running total could round to less than its parts, which exceeds even a share of 1.
     return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
 

@@ -109,6 +109,14 @@ def test_rating_matches_stop_if_the_precision_is_unreachable() -> None:
     assert schedule(ledger, settings) == []
 
 
+def test_lost_attempts_earn_budget():
+    ledger = ledger_with_champions(selfplay_s=2_000)
+    before_s = measure_core_time(ledger.state, CONFIG).total_s
+    (item,) = ledger.state.work.select("completed", "selfplay", CONFIG)
+    ledger.state.work.rows[item.id] = replace(item, attempts=2)
+    assert measure_core_time(ledger.state, CONFIG).total_s == pytest.approx(2 * before_s, rel=0.05)
+
+
 def test_requested_matches_do_not_use_up_the_budget():
     ledger = ledger_with_champions(selfplay_s=2_000)
     candidate = ledger.state.models.rows[ledger.publish(20)]
