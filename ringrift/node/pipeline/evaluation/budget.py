@@ -17,10 +17,11 @@ from ringrift.train.stats.panel.verdict import find_median_report
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM
 from ringrift.wire.work_kinds import WORK_KINDS
 
-FIRST_CHAMPION_FACTOR = 4
-"""Matches are this much cheaper until the cluster promotes a model, which users are waiting for.
+DISCOUNT_FACTOR = 4
+"""Matches against baselines and imported models are this much cheaper.
 
-A larger share would have to be repaid afterwards, and stop all tests for three times as long.
+Users wait for the first promotion, and a winner's baseline matches can cost more than its test. A
+larger share instead would have to be repaid afterwards, and stop all tests for three times as long.
 """
 CLEAR_LEAD_ELO = 50.0
 """A lead that a few hundred games prove. An equal candidate rarely keeps it for a hundred."""
@@ -34,7 +35,7 @@ With one budget for both, ratings delay verdicts, and a young run has too few po
 def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
     """Return whether the evaluation budget allows a candidate's next match.
 
-    There are two exceptions: a likely winner does not wait, and the first tests cost less. A
+    There are two exceptions: a likely winner does not wait, and some matches cost less. A
     deadline that overrides the budget would let a small fleet spend most of its time on large
     boards' matches.
     """
@@ -97,7 +98,7 @@ def measure_core_time(state: ClusterState, config: str) -> CoreTime:
                 if is_automatic_rating_match(item):
                     rating_s += core_s
                 elif _is_promotion_match(item):
-                    charged_s = core_s / (FIRST_CHAMPION_FACTOR if _is_initial(state, item) else 1)
+                    charged_s = core_s / (DISCOUNT_FACTOR if _is_discounted(state, item) else 1)
                     evaluation_s += charged_s
                     other_s += core_s - charged_s
                 else:
@@ -108,19 +109,13 @@ def measure_core_time(state: ClusterState, config: str) -> CoreTime:
     return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
 
 
-def _is_initial(state: ClusterState, item: Item) -> bool:
-    """Return whether a promotion match was for a title that no model of this cluster held."""
+def _is_discounted(state: ClusterState, item: Item) -> bool:
+    """Return whether a promotion match's opponent was not trained by this cluster."""
     work = item.payload
     assert isinstance(work, EvaluationWork)
-    rows = state.models.rows
-    candidate = rows.get(work.candidate)
-    if work.opponent not in (HEURISTIC, RANDOM):
-        holder = work.opponent
-    elif candidate is not None and candidate.verdict is not None:
-        holder = candidate.verdict.against
-    else:
-        holder = state.configs.rows[item.config].champion
-    return holder is None or (holder in rows and rows[holder].imported is not UNSET)
+    if (opponent := state.models.rows.get(work.opponent)) is None:
+        return work.opponent in (HEURISTIC, RANDOM)
+    return opponent.imported is not UNSET
 
 
 def _count_simulations(item: Item) -> int:
