@@ -40,7 +40,6 @@ from tests.support.blocking import run_inline
 from tests.support.learn import make_run
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import make_boot
-from tests.support.processes import read_command_line
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 240.0
@@ -51,9 +50,8 @@ def read_journal(directory: Path) -> list[Event]:
 
 
 def child_processes() -> set[psutil.Process]:
-    """Return descendant processes, except a resource tracker left by earlier tests."""
-    found = psutil.Process().children(recursive=True)
-    return {child for child in found if "resource_tracker" not in read_command_line(child)}
+    """Return descendant processes, which include those of other tests' session fixtures."""
+    return set(psutil.Process().children(recursive=True))
 
 
 async def run_until(run: LearningRun, count: int, kind: type[Event], predicate=lambda _event: True):
@@ -111,12 +109,19 @@ async def test_once_stops_after_one_training_job_and_resumes(tmp_path: Path) -> 
 
 @pytest.mark.extended
 async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
+    before = child_processes()
     run = make_run(tmp_path)
-    run.limit_s = 1.0
+
+    def limit_once_playing(_event: Event | None) -> None:
+        # A fixed limit could expire before a slow machine has started a job.
+        if run.limit_s is None and run.progress.games:
+            run.limit_s = run.at_s + 0.5
+
+    run.on_change = limit_once_playing
     await run_to_completion(run)
-    assert run.progress.at_s >= 1.0
+    assert run.progress.at_s >= run.limit_s
     assert run.progress.games > 0
-    assert not child_processes()
+    assert child_processes() <= before
 
 
 @pytest.mark.extended
@@ -189,6 +194,7 @@ async def import_model(data: Path) -> None:
 async def test_full_disk_stops_run_without_losing_games(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    before = child_processes()
     run = make_run(tmp_path)
     append = run.journal.append
 
@@ -200,7 +206,7 @@ async def test_full_disk_stops_run_without_losing_games(
     monkeypatch.setattr(run.journal, "append", append_until_full)
     with pytest.raises(LearnError, match="No space left"):
         await run_to_completion(run)
-    assert not child_processes()
+    assert child_processes() <= before
     resumed = make_run(tmp_path, once=True)
     known = resumed.progress.games
     await run_to_completion(resumed)

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -37,6 +38,17 @@ def submit_job(process: subprocess.Popen[bytes], spec: object) -> list[JobLine]:
     process.stdin.write(msgspec.json.encode(spec) + b"\n")
     process.stdin.flush()
     return [msgspec.json.decode(line, type=JobLine) for line in process.stdout]
+
+
+def wait_for_job(launcher: subprocess.Popen[bytes]) -> psutil.Process:
+    """Return the forked process once it has joined the launcher's process group."""
+    while launcher.poll() is None:
+        for process in psutil.process_iter():
+            with suppress(ProcessLookupError):  # Another test's process has just exited.
+                if process.pid != launcher.pid and os.getpgid(process.pid) == launcher.pid:
+                    return process
+        time.sleep(0.05)
+    pytest.fail(f"The launcher exited with code {launcher.returncode}.")
 
 
 def close_and_wait(process: subprocess.Popen[bytes]) -> int:
@@ -133,11 +145,7 @@ def test_forked_job_stops_gracefully(forkserver: Path, to_group: bool) -> None:
 @pytest.mark.parametrize("group", [True, False])
 def test_forked_job_dies_with_launcher(forkserver: Path, group: bool) -> None:
     process = start_process(forkserver / f"4-{int(group)}", f"../{SOCKET}")
-    job = None
-    while job is None:
-        found = [p for p in psutil.process_iter() if os.getpgid(p.pid) == process.pid]
-        job = next((each for each in found if each.pid != process.pid), None)
-        time.sleep(0.05)
+    job = wait_for_job(process)
     (os.killpg if group else os.kill)(process.pid, signal.SIGKILL)
     job.wait(TIMEOUT_S)
     assert close_and_wait(process) == -signal.SIGKILL
@@ -146,20 +154,13 @@ def test_forked_job_dies_with_launcher(forkserver: Path, group: bool) -> None:
 @pytest.mark.extended
 def test_launcher_exits_with_same_signal_as_job(forkserver: Path) -> None:
     process = start_process(forkserver / "5-1", f"../{SOCKET}")
-    while not (
-        found := [
-            p
-            for p in psutil.process_iter()
-            if os.getpgid(p.pid) == process.pid and p.pid != process.pid
-        ]
-    ):
-        time.sleep(0.05)
+    forked = wait_for_job(process)
     assert process.stdin is not None and process.stdout is not None and process.stderr is not None
     job = make_quick_job(forkserver / "5-1")
     process.stdin.write(msgspec.json.encode(msgspec.structs.replace(job, games=10_000)) + b"\n")
     process.stdin.flush()
     process.stdout.readline()  # The job has installed its signal handlers.
-    found[0].send_signal(signal.SIGABRT)
+    forked.send_signal(signal.SIGABRT)
     assert b"Fatal Python error: Aborted" in process.stderr.read()
     assert close_and_wait(process) == -signal.SIGABRT
 
