@@ -227,7 +227,7 @@ def _format_next_training(config: ConfigView) -> str:
     if config.mode == "paused":
         return "paused"
     if config.removed:
-        return "not selected"
+        return "removed"
     if config.waits_for is not None:
         return f"waits for {config.waits_for}"
     if config.fine_tuning_games_due is not None:

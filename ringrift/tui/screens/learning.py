@@ -164,7 +164,7 @@ def _draw_training_status(
         rows.append([dim(f"#{item.id}"), join(work.format_work_state(item, 12), node)])
         rows.append([dim("status"), work.format_work_status(item)])
     elif config.removed:
-        rows.append([dim("state"), "not in pipeline.configs"])
+        rows.append([dim("state"), "removed from pipeline.configs"])
     elif config.waits_for is not None:
         rows.append([dim("state"), f"waiting for a model from {config.waits_for}"])
     elif config.fine_tuning_games_due is not None:
