@@ -117,6 +117,18 @@ def test_lost_attempts_earn_budget():
     assert measure_core_time(ledger.state, CONFIG).total_s == pytest.approx(2 * before_s, rel=0.05)
 
 
+@pytest.mark.parametrize(("opponent", "charged_s"), [(HEURISTIC, 25), (sha(11), 100)])
+def test_baseline_match_costs_a_quarter_of_a_test(opponent, charged_s):
+    ledger = ledger_with_champions()
+    candidate = ledger.publish(20)
+    before = measure_core_time(ledger.state, CONFIG)
+    ledger.add(EvaluationWork(candidate, opponent, 20, 8))
+    play(ledger, seconds=100)
+    after = measure_core_time(ledger.state, CONFIG)
+    share = (after.evaluation_s - before.evaluation_s) / (after.total_s - before.total_s)
+    assert 100 * share == pytest.approx(charged_s)
+
+
 def test_requested_matches_do_not_use_up_the_budget():
     ledger = ledger_with_champions(selfplay_s=2_000)
     candidate = ledger.state.models.rows[ledger.publish(20)]
