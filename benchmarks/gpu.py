@@ -43,12 +43,8 @@ from ringrift.train.base.cuda import enable_tf32
 from ringrift.train.base.header import has_lookahead
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.selfplay import run_selfplay
-from ringrift.train.inference.evaluator import (
-    Evaluator,
-    has_native_bfloat16,
-    load_evaluator,
-    resolve_device,
-)
+from ringrift.train.inference.autotune import has_native_bfloat16
+from ringrift.train.inference.evaluator import Evaluator, load_evaluator, resolve_device
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.inference.serving.memory import GROUPS, Hello
 from ringrift.train.network import PRESETS, Network, initial_network

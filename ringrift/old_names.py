@@ -441,7 +441,10 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "Evaluator.one_by_one": "is_fused",
         "FittingBatches": "BatchSplitter",
         "device_for": "resolve_device",
-        "rounds_fast": "has_native_bfloat16",
+        "rounds_fast": "train.inference.autotune:has_native_bfloat16",
+        "has_native_bfloat16": "train.inference.autotune:has_native_bfloat16",
+        "measure_bfloat16_error": "train.inference.autotune:measure_bfloat16_error",
+        "utilities": "train.inference.forward:utilities",
     },
     "train.inference.serving.__main__": {
         "IDLE_S": "IDLE_TIMEOUT_S",

@@ -31,7 +31,7 @@ from ringrift.train.check.answers import (
 from ringrift.train.check.cases import Case, list_cases
 from ringrift.train.check.workloads import Workloads
 from ringrift.train.data.dataset import DatasetError
-from ringrift.train.inference.evaluator import _FusedBackend  # pyright: ignore[reportPrivateUsage]
+from ringrift.train.inference.forward import FusedBackend
 from ringrift.train.job import run_job
 from ringrift.train.network import Network
 from ringrift.train.training.learner import Learner
@@ -51,7 +51,7 @@ TOLERANCE_SHARE = 0.25
 def add_noise(seed: int, factor: float) -> Generator[None]:
     """Perturb the outputs of inference, and the weights from which training starts."""
     rng = np.random.default_rng(seed)
-    evaluate = _FusedBackend.evaluate
+    evaluate = FusedBackend.evaluate
     create_learner = Learner.__init__
 
     def draw(scale: float, shape: tuple[int, ...]) -> Any:
@@ -69,7 +69,7 @@ def add_noise(seed: int, factor: float) -> Generator[None]:
         create_learner(self, network, *arguments, **options)
 
     with (
-        patch.object(_FusedBackend, "evaluate", evaluate_noisily),
+        patch.object(FusedBackend, "evaluate", evaluate_noisily),
         patch.object(Learner, "__init__", create_noisily),
     ):
         yield

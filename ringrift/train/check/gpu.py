@@ -24,8 +24,9 @@ from ringrift.train.check.answers import MismatchError, compare_answers, measure
 from ringrift.train.check.workloads import describe_outputs
 from ringrift.train.data.batches import Batch, PolicyTargets
 from ringrift.train.data.positions import generate_positions
+from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.backend import open_inference_backend
-from ringrift.train.inference.evaluator import Evaluator, has_native_bfloat16
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.inputs import packed_size

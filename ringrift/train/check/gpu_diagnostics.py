@@ -16,7 +16,7 @@ from ringrift.train.base.cuda import (
     get_graph_memory_limit,
     is_gpu_usable,
 )
-from ringrift.train.inference.evaluator import (
+from ringrift.train.inference.autotune import (
     MAX_BFLOAT16_ERROR,
     has_native_bfloat16,
     measure_bfloat16_error,

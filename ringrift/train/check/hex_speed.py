@@ -10,7 +10,7 @@ from torch.nn import functional
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.inference.evaluator import has_native_bfloat16
+from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.network import PRESETS
 from ringrift.train.network.layers import build_board, gather_cells, gather_rows
 

@@ -23,6 +23,7 @@ from numpy.typing import NDArray
 from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import Artifact
 from ringrift.train.base.context import derive_seed
+from ringrift.train.base.cuda import is_out_of_memory
 from ringrift.train.base.gpus import GpuOutOfMemoryError
 from ringrift.train.data.batches import BatchBuilder, prepare_for_gpu
 from ringrift.train.data.dataset import Dataset
@@ -30,8 +31,8 @@ from ringrift.train.data.exports import export_missing
 from ringrift.train.data.loader import BatchLoader, BatchPlan
 from ringrift.train.data.sample_cache import SampleKind, prune_exports
 from ringrift.train.data.window import MappedWindow, open_window
+from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.conversion import upgrade_lookahead
-from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.fused import is_small
 from ringrift.train.network.fused_training import can_fuse_training

@@ -5,7 +5,7 @@ import pytest
 
 from ringrift.train.check.answers import Answer, MismatchError, compare_answers
 from ringrift.train.check.stages import run_stage
-from ringrift.train.inference import evaluator
+from ringrift.train.inference import forward
 from ringrift.train.job import run_job
 from ringrift.train.search.search import Search
 from ringrift.train.training.learner import Learner
@@ -19,7 +19,7 @@ def _run_on_the_cpu(tmp_path, monkeypatch):
 
 
 def add_noise(monkeypatch: pytest.MonkeyPatch, scale: float) -> None:
-    evaluate = evaluator._FusedBackend.evaluate
+    evaluate = forward.FusedBackend.evaluate
     rng = np.random.default_rng(0)
 
     def evaluate_noisily(*arguments):
@@ -29,7 +29,7 @@ def add_noise(monkeypatch: pytest.MonkeyPatch, scale: float) -> None:
                 for output in evaluate(*arguments)
             )
 
-    monkeypatch.setattr(evaluator._FusedBackend, "evaluate", evaluate_noisily)
+    monkeypatch.setattr(forward.FusedBackend, "evaluate", evaluate_noisily)
 
 
 @pytest.mark.extended

@@ -14,7 +14,7 @@ from ringrift.train.base import cuda
 from ringrift.train.check import gpu as gpu_check
 from ringrift.train.check import stages
 from ringrift.train.check.stages import run_stage
-from ringrift.train.inference import evaluator
+from ringrift.train.inference import autotune, forward
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
@@ -102,9 +102,9 @@ def test_precision_is_chosen_on_game_positions_and_logged(
         values = planes.new_full((len(planes), 2), 0.1 * is_wrong).float()
         return values, values
 
-    monkeypatch.setattr(evaluator, "_compute_outputs", compute_outputs)
-    monkeypatch.setattr(evaluator, "_CHECK_BATCH_CUDA", 8)
-    monkeypatch.setattr(evaluator, "_is_faster", lambda *_: True)
+    monkeypatch.setattr(forward, "_compute_outputs", compute_outputs)
+    monkeypatch.setattr(autotune, "_CHECK_BATCH_CUDA", 8)
+    monkeypatch.setattr(autotune, "_is_faster", lambda *_: True)
     network = build_network()
     with simulate_cuda(), caplog.at_level(logging.INFO):
         assert Evaluator(network, "auto", "cuda", graphs=False).precision == precision
@@ -190,7 +190,7 @@ def leave_tf32_off(monkeypatch):
 
 def check_precision_on_noise(monkeypatch):
     monkeypatch.setattr(
-        evaluator, "_build_check_inputs", lambda network, _: evaluator._random_planes(network, 512)
+        autotune, "_build_check_inputs", lambda network, _: autotune._random_planes(network, 512)
     )
 
 

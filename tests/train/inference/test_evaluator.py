@@ -10,18 +10,17 @@ import pytest
 import torch
 
 from ringrift.engine.config import Config
-from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES
+from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES, upload
+from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.evaluator import (
     BatchSplitter,
     DeviceError,
     Evaluator,
     EvaluatorError,
-    has_native_bfloat16,
     load_evaluator,
     resolve_device,
-    upload,
-    utilities,
 )
+from ringrift.train.inference.forward import utilities
 from ringrift.train.network import Network, Outputs, initial_network
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weights

@@ -17,7 +17,7 @@ from ringrift.train.base import cuda
 from ringrift.train.check import gpu as gpu_check
 from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import PolicyTargets
-from ringrift.train.inference import evaluator
+from ringrift.train.inference import autotune, forward
 from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.serving.batching import BatchingPolicy
@@ -42,8 +42,8 @@ CASES = [("hex8_2p", "v3", False), ("square8_3p", "v3", True), ("hex8_4p", "v5-h
 def _small_batches(monkeypatch):
     monkeypatch.setattr(cuda.GraphedForward.__init__, "__defaults__", (cuda.capture_graph, (4, 8)))
     monkeypatch.setattr(cuda, "_WARMUP_RUNS", 1)
-    monkeypatch.setattr(evaluator, "_CHECK_BATCH_CUDA", 4)
-    monkeypatch.setattr(evaluator, "_is_faster", lambda *_: True)
+    monkeypatch.setattr(autotune, "_CHECK_BATCH_CUDA", 4)
+    monkeypatch.setattr(autotune, "_is_faster", lambda *_: True)
 
 
 def build_network(config="hex8_2p", preset="v3", lookahead=True, seed=0, blocks=3):
@@ -108,7 +108,7 @@ def serve(networks, run_clients, tmp_path, *, precision="float32", refuse_pinnin
 def test_server_uses_features_from_its_clients(tmp_path, monkeypatch, refuse_pinning):
     network, planes = build_network(), positions("hex8_2p", 7)
     expected = Evaluator(network, "float32", "cpu").evaluate(planes)[0]
-    monkeypatch.setattr(evaluator, "pack_inputs", lambda *_: pytest.fail("packed by the server"))
+    monkeypatch.setattr(forward, "pack_inputs", lambda *_: pytest.fail("packed by the server"))
     monkeypatch.setattr(Lookahead, "forward", lambda *_: pytest.fail("computed by the network"))
 
     def run_client(connect, _device):
@@ -219,7 +219,7 @@ def test_simulation_detects_a_missing_upload(make_shard, tmp_path, monkeypatch):
 
 
 def test_simulation_detects_a_sync_during_capture(monkeypatch):
-    monkeypatch.setattr(evaluator, "utilities", lambda out: out.wins * float(out.wins.sum()))
+    monkeypatch.setattr(forward, "utilities", lambda out: out.wins * float(out.wins.sum()))
     network = build_network(blocks=0)
     with simulate_cuda(), pytest.raises(RuntimeError, match="during graph capture"):
         Evaluator(network, "float32", "cuda").evaluate(positions("hex8_2p", 4))

@@ -6,7 +6,8 @@ import torch
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
-from ringrift.train.inference.evaluator import Evaluator, utilities
+from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.inference.forward import utilities
 from ringrift.train.network import architecture_for
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse

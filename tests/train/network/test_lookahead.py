@@ -17,7 +17,8 @@ from ringrift.engine.moves import field_a, field_b, move_kind
 from ringrift.engine.notation import cell_numbers, parse_state
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.backend import open_inference_backend
-from ringrift.train.inference.evaluator import Evaluator, utilities
+from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.inference.forward import utilities
 from ringrift.train.network import bitboards, initial_network, lookahead, turns
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.turns import GAINS

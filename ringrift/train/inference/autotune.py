@@ -1,0 +1,184 @@
+"""Choose the fastest forward pass and precision for a model and a device.
+
+Small networks on one CPU thread use fused kernels, unless a startup benchmark finds PyTorch much
+faster. bfloat16 is used if it is both faster on the device and accurate for the model.
+"""
+
+import logging
+import time
+from functools import lru_cache, partial
+from typing import Any, Literal, cast
+
+import llvmlite.binding as llvm
+import numpy as np
+import torch
+from torch import Tensor
+
+from ringrift.engine.config import BOARDS, Config
+from ringrift.engine.state import tables_for
+from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.data.positions import generate_positions
+from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
+from ringrift.train.network import Network
+from ringrift.train.network.features import new_lookahead_scratch
+from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
+from ringrift.train.network.fused import can_fuse
+from ringrift.train.network.hex_winograd import use_winograd
+from ringrift.train.network.inputs import pack_inputs, packed_size
+
+Precision = Literal["auto", "float32", "bfloat16"]
+
+_LOG = logging.getLogger(__name__)
+MAX_BFLOAT16_ERROR = 0.02
+_CHECK_BATCH = 32
+_CHECK_BATCH_CUDA = 512
+_USUAL_CHOICES = 45
+_CHECK_ROUNDS = 20
+_MIN_CHECK_ROUNDS = 3
+_CLEAR_RATIO = 1.5
+_CHECK_SECONDS = 0.5
+_MIN_TORCH_SPEEDUP = 1.25
+"""Minimum speedup at which PyTorch is preferred to the fused kernels.
+
+The margin prevents timing noise from changing the backend, so seeded games stay reproducible.
+"""
+
+
+def has_native_bfloat16(device: torch.device) -> bool:
+    """Return whether the device supports bfloat16 without slow emulation."""
+    if device.type == "cuda":
+        return torch.cuda.is_bf16_supported(including_emulation=False)
+    features = cast(Any, llvm).get_host_cpu_features()
+    return device.type == "cpu" and bool(features.get("avx512bf16") or features.get("amx-bf16"))
+
+
+@default_torch_modes()
+def select_backend(
+    network: Network, device: torch.device, precision: Precision, graphs: bool = True
+) -> TorchBackend | FusedBackend:
+    """Return the fastest backend for the device and requested precision."""
+    fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
+    if fuses and network.architecture.outlook:  # random inputs cannot benchmark lookahead
+        return FusedBackend(fold_batch_norm(network))
+    backend = _create_torch_backend(network, device, precision, graphs)
+    if not fuses or torch.get_num_threads() > 1:
+        return backend
+    fused = FusedBackend(fold_batch_norm(network))
+    as_searched = partial(fused, wanted=np.arange(_CHECK_BATCH * _USUAL_CHOICES))
+    return (
+        backend
+        if _is_faster(backend, as_searched, _random_planes(network), _MIN_TORCH_SPEEDUP)
+        else fused
+    )
+
+
+def _create_torch_backend(
+    network: Network, device: torch.device, precision: Precision, graphs: bool = True
+) -> TorchBackend:
+    """Create a PyTorch backend, using bfloat16 if it is requested or beneficial."""
+    folded = fold_batch_norm(network)
+    if device.type == "cpu":
+        folded = use_winograd(folded)
+    exact = TorchBackend(folded, torch.float32, device, graphs)
+    if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
+        return exact
+    rounded = fold_batch_norm(network, torch.bfloat16)
+    if device.type == "cpu" and can_pack():
+        rounded = pack_weights(rounded)
+    backend = TorchBackend(rounded, torch.bfloat16, device, graphs)
+    return (
+        backend
+        if precision == "bfloat16" or _should_use_bfloat16(network, exact, backend)
+        else exact
+    )
+
+
+def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
+    """Return synthetic inputs for benchmarking."""
+    a = network.architecture
+    shape = (a.planes, a.height, a.width)
+    if network.outlook is not None:
+        shape = (packed_size(tables_for(network.outlook.config)),)
+    noise = np.random.default_rng(0).random((batch, *shape))
+    return torch.as_tensor((noise < 0.2).astype(np.float32))
+
+
+@lru_cache(maxsize=4)  # The largest board needs 80 MB, and over a second to generate.
+def _encode_positions(config: Config, count: int, packed: bool) -> Tensor:
+    planes = generate_positions(config, count)
+    if not packed:
+        return planes
+    return torch.as_tensor(pack_inputs(new_lookahead_scratch(config), planes.numpy()))
+
+
+def _build_check_inputs(network: Network, device: torch.device) -> Tensor:
+    """Return game positions. On random inputs, a trained model's rounding error is much larger."""
+    # On a GPU, small batches take the same time at any precision.
+    count = _CHECK_BATCH_CUDA if device.type == "cuda" else _CHECK_BATCH
+    a = network.architecture
+    for board in BOARDS.values():
+        config = Config(board.name, a.players)
+        if board.side == a.height == a.width and tables_for(config).planes == a.planes:
+            return _encode_positions(config, count, network.outlook is not None)
+    return _random_planes(network, count)  # The architecture belongs to no game configuration.
+
+
+def _measure_error(exact: Forward, rounded: Forward, planes: Tensor) -> float:
+    """Return the 99th percentile of each position's largest change.
+
+    This compares the utilities and a policy over a typical number of legal actions.
+    """
+    logits, values = exact(planes)
+    other_logits, other_values = rounded(planes)
+    legal = slice(None, None, max(1, logits.shape[1] // _USUAL_CHOICES))
+    policy = torch.softmax(logits[:, legal], 1)
+    other_policy = torch.softmax(other_logits[:, legal], 1)
+    changes = torch.cat([policy - other_policy, values - other_values], 1).abs()
+    # The maximum grows with the number of positions, and good models exceed the limit on 1 in 512.
+    return float(changes.amax(1).quantile(0.99))
+
+
+def measure_bfloat16_error(network: Network, device: torch.device) -> float:
+    """Return the error that the precision "auto" compares with `MAX_BFLOAT16_ERROR`."""
+    exact = _create_torch_backend(network, device, "float32", graphs=False)
+    rounded = _create_torch_backend(network, device, "bfloat16", graphs=False)
+    return _measure_error(exact, rounded, _build_check_inputs(network, device))
+
+
+def _should_use_bfloat16(network: Network, exact: TorchBackend, rounded: TorchBackend) -> bool:
+    """Return whether bfloat16 is faster and accurate enough on game positions."""
+    planes = _build_check_inputs(network, exact.device)
+    error = _measure_error(exact, rounded, planes)
+    if error <= MAX_BFLOAT16_ERROR:
+        return _is_faster(rounded, exact, planes)
+    if exact.device.type == "cuda":
+        _LOG.warning(
+            "bfloat16 changes this model's outputs by %.3f (limit %g), so it runs in float32, "
+            "which is slower.",
+            error,
+            MAX_BFLOAT16_ERROR,
+        )
+    return False
+
+
+def _is_faster(one: TorchBackend, other: Forward, planes: Tensor, min_speedup: float = 1.0) -> bool:
+    """Return whether backend `one` is more than `min_speedup` times as fast as `other`.
+
+    Runs are interleaved and only the best times are compared, which is robust to load spikes.
+    """
+    # Use CPU time, because wall time on a busy machine includes other processes.
+    clock = time.thread_time if one.device.type == "cpu" else time.perf_counter
+    for backend in (one, other):
+        backend(planes)  # warm up: compile or load kernels and allocate memory
+    best = [float("inf")] * 2
+    started = time.perf_counter()
+    for rounds in range(1, _CHECK_ROUNDS + 1):
+        for i, backend in enumerate((one, other)):
+            start = clock()
+            backend(planes)
+            best[i] = min(best[i], clock() - start)
+        faster, slower = sorted((min_speedup * best[0], best[1]))
+        is_clear = rounds >= _MIN_CHECK_ROUNDS and slower > _CLEAR_RATIO * faster
+        if is_clear or time.perf_counter() - started > _CHECK_SECONDS:
+            break
+    return min_speedup * best[0] < best[1]
