@@ -10,6 +10,7 @@ from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.table import Table
 from ringrift.wire.events import SettingsChanged
 from ringrift.wire.setting_text import describe_changes
+from ringrift.wire.views import FROM_PROFILE
 
 
 class SettingChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -54,6 +55,10 @@ class SharedSettings:
             return Effect(Refused.of("too_many_settings", limit=MAX_SETTINGS))
         if not changed:
             return Effect(Done.of("settings_unchanged"))
+        # A setting's history starts with a record that it was unset, which has no effect.
+        announced = [
+            (name, value) for name, value in changed if name in self.rows or value != FROM_PROFILE
+        ]
         coded = self._parameters.current.format >= formats.RESULT_CODES
         for name, value in changed:
             row = SharedSetting(value, self.value(name), by, index)
@@ -66,8 +71,8 @@ class SharedSettings:
         changes = ", ".join(separator.join(pair) for pair in changed)
         if len(changes) > MAX_CHANGES_LENGTH:
             changes = changes[:MAX_CHANGES_LENGTH] + ("…" if coded else "")
-        event = SettingsChanged(names=describe_changes(changed), count=len(changed))
-        return Effect(Done.of("settings_changed", changes=changes), (event,))
+        event = SettingsChanged(names=describe_changes(announced), count=len(announced))
+        return Effect(Done.of("settings_changed", changes=changes), (event,) if announced else ())
 
     def value(self, name: str) -> str | None:
         """Return a setting's JSON value, or None if it was never set."""

@@ -40,6 +40,13 @@ def batch_size_with_edited_profile(ledger):
     return effective_settings(ledger.state, EDITED).pipeline.batch_size
 
 
+def test_recording_that_a_setting_was_never_set_is_not_an_event(ledger):
+    def count_events(value):
+        return len(ledger.apply(c.ShareSettings(values=((BATCH, value),), by="n")).events)
+
+    assert [count_events(value) for value in (FROM_PROFILE, "128", FROM_PROFILE)] == [0, 1, 1]
+
+
 def test_single_node_follows_its_profile_after_undo(ledger):
     change(ledger, {BATCH: 128})
     undo(ledger)
