@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
+from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
@@ -22,7 +23,7 @@ from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.formats import LOOKAHEAD_VERSION_2, NEWEST
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.api.operator_actions import perform
@@ -117,6 +118,14 @@ def test_missing_file_is_reported_and_does_not_block_other_configurations(monkey
     importer = BuiltinImporter(node, SimpleNamespace(act=act))
     assert str(tmp_path / f"{CONFIG}.safetensors") in trio.run(importer.import_missing)
     assert imported == [OTHER]
+
+
+@pytest.mark.compatibility
+def test_cluster_whose_nodes_may_not_load_the_model_refuses_it():
+    ledger = new_cluster(LOOKAHEAD_VERSION_2 - 1)
+    with pytest.raises(RequestError, match=f"format {LOOKAHEAD_VERSION_2}"):
+        perform(ledger, SetChampion(CONFIG, builtin.NAME))
+    assert not ledger.state.models.rows
 
 
 def test_only_promotion_imports_it_into_an_existing_cluster():
