@@ -184,8 +184,8 @@ async def import_model(data: Path) -> None:
         session = Proposer(voter, clock, node, boot)
         boot_info = make_boot(boot, supports=NEWEST)
         await session.propose(JoinMember(node=node, name=node, boot_record=boot_info))
-        while raised := plan_format_upgrade(voter.state, frozenset()):
-            await session.propose(raised[0])
+        for upgrade in plan_format_upgrade(voter.state, frozenset()):
+            await session.propose(upgrade)
         assert isinstance((await session.propose(command)).result, Done)
         nursery.cancel_scope.cancel()
 

@@ -450,8 +450,8 @@ async def raise_format(data: Path) -> None:
         session = Proposer(voter, SystemClock(), node, identity["boot"] + 1)
         boot = make_boot(identity["boot"] + 1, supports=formats.NEWEST)
         await session.propose(JoinMember(node=node, name=node, boot_record=boot))
-        while raised := plan_format_upgrade(voter.state, frozenset()):
-            assert isinstance((await session.propose(raised[0])).result, Done)
+        for upgrade in plan_format_upgrade(voter.state, frozenset()):
+            assert isinstance((await session.propose(upgrade)).result, Done)
         nursery.cancel_scope.cancel()
 
 

@@ -107,14 +107,13 @@ NAME = "format"
 
 
 def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
-    """Plan the upgrades to each later state format that all voters and live nodes support.
+    """Plan the upgrade to the newest state format that all voters and live nodes support.
 
-    They are planned together, so that little work is scheduled under the formats in between.
+    It skips the formats in between, so no work is scheduled under them. Every release applies
+    their migrations when it skips them.
     """
-    upgrades: list[RaiseFormat] = []
-    for target in range(state.parameters.current.format + 1, formats.NEWEST + 1):
+    for target in range(formats.NEWEST, state.parameters.current.format, -1):
         behind = state.members.find_outdated_nodes(target, state.voters)
-        if any(node in state.voters or node not in dead for node in behind):
-            break
-        upgrades.append(RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME))
-    return upgrades
+        if all(node in dead and node not in state.voters for node in behind):
+            return [RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME)]
+    return []

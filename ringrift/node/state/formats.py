@@ -12,6 +12,7 @@ therefore wait until every node supports them:
    elsewhere on a name in `features.py`. The leader upgrades the format automatically
    (`raft/autopilot.py`) once all nodes support it.
 4. Migrate existing rows in `apply_members.raise_format`, which all nodes run at the same index.
+   An upgrade can skip formats, so migrate whenever it reaches or passes the new one.
 
 `tests/released` replays logs from released versions to catch ungated changes.
 """

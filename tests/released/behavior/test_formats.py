@@ -134,12 +134,12 @@ def test_outdated_voter_blocks_the_format_upgrade() -> None:
     assert cluster.do(request) == Refused("w must be updated or revoked first.")
 
 
-def test_all_supported_formats_are_planned_together() -> None:
+def test_upgrade_skips_to_the_newest_supported_format() -> None:
     cluster = Cluster()
     supported = formats.RELEASED[1]
     for node in NODES:
         cluster.ledger.do(replace(join_command(node), boot_record=make_boot(2, supports=supported)))
-    planned = plan_format_upgrade(cluster.ledger.state, DEAD)
-    assert [it.format for it in planned] == list(range(2, supported + 1))
-    assert all(isinstance(cluster.ledger.do(it), Done) for it in planned)
+    (upgrade,) = plan_format_upgrade(cluster.ledger.state, DEAD)
+    assert upgrade.format == supported
+    assert isinstance(cluster.ledger.do(upgrade), Done)
     assert plan_format_upgrade(cluster.ledger.state, DEAD) == []

@@ -17,7 +17,7 @@ from ringrift.wire.views import ModelsView
 from ringrift.wire.work_kinds import Kind
 
 MAX_RUNS_PER_STEP: Final = 50
-"""A reactive controller runs until it is idle. The longest chain raises the format step by step."""
+"""A reactive controller runs until it is idle. One that needs more runs is stuck in a loop."""
 MIN_POLL_INTERVAL_S: Final = 60.0
 """Controllers that poll every second would take most of the simulation's time."""
 SHARES_INTERVAL_S: Final = 300.0
