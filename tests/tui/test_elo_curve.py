@@ -76,6 +76,17 @@ def test_removed_configuration_is_neither_summarized_nor_selected():
         assert "no measurable gain" in screen and "not training" not in screen
 
 
+def test_removed_configuration_is_labeled():
+    cluster = SyntheticCluster(nodes=1, configs=1)
+    status = cluster.status()
+    (config,) = status.configs
+    for removed in (False, True):
+        changed = replace(status, configs=(replace(config, removed=removed),), work=())
+        cluster.status = lambda changed=changed: changed
+        assert ("removed" in "".join(format_screen(changed, 120, 40))) == removed
+        assert ("removed" in PureDashboard(cluster, "learning").text) == removed
+
+
 @pytest.mark.extended
 def test_stopped_run_shows_no_daily_gain():
     screen = PureDashboard(RatedCluster(simulate(150), 160_000), size=(160, 50)).text
