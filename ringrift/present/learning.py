@@ -63,6 +63,8 @@ def describe_learning(status: StatusView, config: ConfigView) -> list[str]:
     facts = [format_learning(config)]
     if gain := get_current_gain(config):
         facts[0] += f": {format_gain(gain)} Elo per doubling of games"
+    elif config.learning == "too_little_data":
+        facts[0] += " for a trend"  # The lead beside it can be significant already.
     if lead := get_builtin_lead(config):
         is_builtin = _is_same_model(lead)
         facts.append("champion is built-in" if is_builtin else f"{format_gain(lead)} vs built-in")

@@ -37,7 +37,7 @@ def simulate(gain: int, models: int = 12) -> CurveRun:
         (150, 12, 0, "improving: +"),
         (150, 12, 160_000, "not training"),
         (-150, 12, 0, "getting worse"),
-        (150, 2, 0, "too little data"),
+        (150, 2, 0, "too little data for a trend"),
     ],
 )
 def test_dashboard_and_status_give_the_same_verdict(gain, models, idle_s, verdict):
