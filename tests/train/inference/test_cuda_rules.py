@@ -223,7 +223,10 @@ async def test_doctor_stage_detects_exclusive_process_mode(faults, tmp_path):
     [result] = await run_stages(
         with_variables(SPAWN_COMMAND, variables), ["sharing"], tmp_path, "0"
     )
-    assert ("second process cannot" in result.error) if faults else not result.error
+    if faults:
+        assert "second process cannot" in result.error
+    else:
+        assert result.error == ""
 
 
 @pytest.mark.extended
