@@ -13,3 +13,8 @@ def describe_changes(values: Iterable[tuple[str, str]]) -> str:
         for name, value in values
     )
     return textwrap.shorten(", ".join(changes), 300, placeholder=" …")
+
+
+def describe_adoption(count: int) -> str:
+    """Summarize the storing of the leader's profile, whose values were already in effect."""
+    return f"{count} values of the leader's profile now apply to the cluster"

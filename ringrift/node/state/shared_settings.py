@@ -9,8 +9,8 @@ from ringrift.node.state.parameters import ParameterTable
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.table import Table
 from ringrift.wire.events import SettingsChanged
-from ringrift.wire.setting_text import describe_changes
-from ringrift.wire.views import FROM_PROFILE
+from ringrift.wire.setting_text import describe_adoption, describe_changes
+from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 
 class SettingChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -71,7 +71,9 @@ class SharedSettings:
         changes = ", ".join(separator.join(pair) for pair in changed)
         if len(changes) > MAX_CHANGES_LENGTH:
             changes = changes[:MAX_CHANGES_LENGTH] + ("…" if coded else "")
-        event = SettingsChanged(names=describe_changes(announced), count=len(announced))
+        is_adoption = by == ADOPTED and len(announced) > 1
+        names = describe_adoption(len(announced)) if is_adoption else describe_changes(announced)
+        event = SettingsChanged(names=names, count=len(announced))
         return Effect(Done.of("settings_changed", changes=changes), (event,) if announced else ())
 
     def value(self, name: str) -> str | None:

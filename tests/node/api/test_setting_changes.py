@@ -47,6 +47,13 @@ def test_recording_that_a_setting_was_never_set_is_not_an_event(ledger):
     assert [count_events(value) for value in (FROM_PROFILE, "128", FROM_PROFILE)] == [0, 1, 1]
 
 
+def test_adopting_the_profile_is_not_reported_as_new_values(ledger):
+    ledger.do(join_command("m"))
+    (event,) = ledger.apply(*share_leader_profile(ledger.state, PROFILE)).events
+    assert event.count == len(ledger.state.settings.rows)
+    assert "profile" in event.summary() and "pipeline." not in event.summary()
+
+
 def test_single_node_follows_its_profile_after_undo(ledger):
     change(ledger, {BATCH: 128})
     undo(ledger)
