@@ -1,7 +1,7 @@
 """Start the dashboard in a terminal, or render one screen as an image, text or JSON."""
 
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -63,9 +63,14 @@ async def attach(
 
 
 async def save_screenshot(
-    address: Address, target: Path, *, size: tuple[int, int], screen: ScreenName
+    address: Address,
+    target: Path,
+    *,
+    size: tuple[int, int],
+    screen: ScreenName,
+    keys: Sequence[str] = (),
 ) -> None:
-    """Write a screen as an SVG image with `size` columns and lines."""
+    """Write a screen as an SVG image with `size` columns and lines, after pressing `keys`."""
     from ringrift.tui.app import Dashboard
 
     async with aclosing(Connection(address)) as connection:
@@ -73,6 +78,9 @@ async def save_screenshot(
 
         async def capture(pilot: Any) -> None:
             await app.wait_until_loaded(SCREENSHOT_TIMEOUT_S)
+            for key in keys:
+                await pilot.press(key)
+                await app.wait_until_loaded(SCREENSHOT_TIMEOUT_S)
             await pilot.pause(0.1)
             with atomic_write(target) as file:
                 file.write(position_text(app.export_screenshot()).encode())
