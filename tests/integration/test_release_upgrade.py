@@ -44,7 +44,11 @@ class Release(NamedTuple):
     format: int
 
 
-RELEASES = (Release("85ae028", "0.2.0", 14), Release("b8d5557", "0.3.0", 15))
+RELEASES = (
+    Release("85ae028", "0.2.0", 14),
+    Release("b8d5557", "0.3.0", 15),
+    Release("f22057c", "0.4.0", 16),
+)
 
 
 @pytest.fixture
