@@ -14,6 +14,7 @@ from ringrift.node.health.queue.waiting import QueueExplainer
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     WORK_STATES,
+    EqualTime,
     EvaluationWork,
     Item,
     PanelTask,
@@ -187,6 +188,8 @@ def _format_parameters(item: Item) -> dict[str, str]:
     values: dict[str, object] = asdict(item.payload)
     if isinstance(item.payload, TrainingWork):
         values["shards"] = len(item.payload.shards)
+        if item.payload.source_elos is not UNSET:
+            values["source_elos"] = plural(len(item.payload.source_elos), "rating")
     if isinstance(item.payload, SelfplayWork):
         options = item.payload.options or SelfplayOptions()
         values |= {"teacher": item.payload.active_teacher, "options": None, **asdict(options)}
@@ -210,5 +213,10 @@ def _format_parameters(item: Item) -> dict[str, str]:
 def _format_value(value: object) -> str:
     if isinstance(value, float):
         return f"{value:.4g}"
+    if isinstance(value, EqualTime):
+        return f"{value.candidate} against {value.opponent}, for equal time"
+    if isinstance(value, PanelTask):
+        games = plural(len(value.games), "game")
+        return f"number {value.number} of stage {value.stage}: {games} with seed {value.seed}"
     text = str(value)
     return text[:_SHORT_HASH_CHARS] if len(text) == _HASH_CHARS and text.isalnum() else text
