@@ -9,15 +9,17 @@ from pathlib import Path
 import pytest
 
 from ringrift.engine.caches import cache_directory
+from ringrift.engine.config import Config
 from ringrift.node.state.models import Verdict
 from ringrift.train.base.model_export import inspect_model_file
+from ringrift.train.network.network import initial_network
 from tests.support.integration.cluster import Cluster, StandaloneNode, is_listening
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.paths import ROOT
+from tests.support.train.damaged_models import save_model
 
 CONFIG = "hex8_2p"
 FALSIFIER = ROOT / "tests/support/jobs/falsifying_job.py"
-WEAK_MODELS = sorted((ROOT / "tests/released/learn/models").glob("*.safetensors"))
 VERDICT_TIMEOUT_S = 1800.0
 OUTAGE_S = 20
 
@@ -38,6 +40,14 @@ def strong_model(network: Network) -> Path:
         path.parent.mkdir(exist_ok=True)
         shutil.copy(node.host.home / "champion.safetensors", path)
     return path
+
+
+@pytest.fixture
+def weak_models(tmp_path: Path) -> list[Path]:
+    """Two untrained models. Another preset would be tested at equal time, which is far slower."""
+    config = Config.parse(CONFIG)
+    networks = (initial_network(config, seed, "scout") for seed in (1, 2))
+    return [save_model(tmp_path, config, network).path for network in networks]
 
 
 def start_evaluators(cluster: Cluster) -> list[Host]:
@@ -76,11 +86,13 @@ def crash_and_restart(host: Host, profile: str) -> None:
     wait_for(f"{host.name} restarts", lambda: is_listening(host))
 
 
-def test_panel_outvotes_and_quarantines_a_liar(network: Network, strong_model: Path) -> None:
+def test_panel_outvotes_and_quarantines_a_liar(
+    network: Network, strong_model: Path, weak_models: list[Path]
+) -> None:
     cluster = Cluster(network)
     cluster.command("config", "set", "promotion.consensus=required")
     cluster.configure(evaluation_share=1, evaluation_simulations=8)
-    cluster.command("promote", CONFIG, import_model(cluster, WEAK_MODELS[0]))
+    cluster.command("promote", CONFIG, import_model(cluster, weak_models[0]))
     honest, *_, liar = start_evaluators(cluster)
     leader = cluster.voters[1]
     cluster.command("operator", "raft", "transfer", leader.name)
@@ -90,7 +102,7 @@ def test_panel_outvotes_and_quarantines_a_liar(network: Network, strong_model: P
     crash_and_restart(leader, "voter")
     assert wait_for_verdict(cluster, strong).certificate is not None
 
-    weak = import_model(cluster, WEAK_MODELS[1])
+    weak = import_model(cluster, weak_models[1])
     wait_for("a panel opens", lambda: cluster.state().panels.find_open(weak))
     crash_and_restart(honest, "cpu")
     assert wait_for_verdict(cluster, weak).decision == "rejected"
