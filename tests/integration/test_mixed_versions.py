@@ -8,12 +8,16 @@ import typing
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from ringrift import __version__
+from ringrift.base.errors import UserError
 from ringrift.client import RefusedError
 from ringrift.node.state import formats
+from ringrift.ops import Reporter
+from ringrift.ops.cluster_setup import request_admission
 from ringrift.wire.actions import (
     ActionRequest,
     ResetCircuits,
@@ -30,7 +34,15 @@ CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
 ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
-NEW_ACTIONS = {"DropGames", "RecordAction", "ReleaseNode", "RevokeToken", "TransferModel"}
+NEW_ACTIONS = {
+    "ApproveJoin",
+    "DenyJoin",
+    "DropGames",
+    "RecordAction",
+    "ReleaseNode",
+    "RevokeToken",
+    "TransferModel",
+}
 READ_COMMANDS = (
     "status",
     "members",
@@ -280,6 +292,8 @@ def exercise_new_actions(operator: Operator) -> None:
         ("games drop --node old-worker", new_format),
         ("games undrop --node old-worker", new_format),
         ("token revoke 000000000000", False),
+        ("admit 0000-0000-0000", False),
+        ("admit 0000-0000-0000 --deny", False),
         ("games drop --node unknown", False),
         (f"models transfer {CONFIG}", False),
         ("operator release old-worker", False),
@@ -291,6 +305,31 @@ def exercise_new_actions(operator: Operator) -> None:
     if new_node:
         # Only `fleet watch` records actions, which `test_fleet_operations.py` checks.
         assert operator.refused >= NEW_ACTIONS - {"RecordAction"}
+
+
+def exercise_admission(operator: Operator, name: str) -> None:
+    """A machine without a token is denied, and then admitted."""
+
+    def join(flags: str) -> None:
+        def decide(_question: str) -> str:
+            status = operator.node.until(
+                lambda status: any(each.name == name for each in status.join_requests)
+            )
+            (code,) = (each.code for each in status.join_requests if each.name == name)
+            operator.run(f"admit {code} {flags}")
+            return "y"
+
+        reporter = Mock(Reporter, ask=decide)
+        voter = f"127.0.0.1:{8775 + operator.node.offset}"
+        data = operator.cluster.directory / name
+        request_admission(str(operator.node.profile), data, name, voter, reporter)
+
+    with pytest.raises(UserError, match="denied"):
+        join("--deny")
+    join("--role node")
+    operator.cluster.compare_digests()
+    assert name in {row.name for row in operator.state().members.nodes()}
+    operator.run(f"operator revoke {name} --confirm {name}")
 
 
 def transfer_champion(operator: Operator) -> None:
@@ -341,7 +380,14 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
 
     # An upgrade can be undone until the format rises.
     cluster.reinstall("new", old)
-    for name in ("new", "third", "old", "old-worker"):
+
+    # Only the first voter signs certificates, so join requests need its upgrade, not the leader's.
+    cluster.reinstall("old", new)
+    signer = Operator(cluster, new, "old")
+    elect(signer, "third")
+    exercise_admission(signer, "newcomer")
+
+    for name in ("new", "third", "old-worker"):
         assert active_format(cluster) == RELEASE_FORMAT
         cluster.reinstall(name, new)
     cluster.wait_for("the newest format", lambda _: active_format(cluster) == formats.NEWEST)
@@ -351,6 +397,6 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
     transfer_champion(admin)
     # Only an evaluation panel quarantines a node, and two workers are too few for a panel.
     # `tests/node/test_panel_process.py` releases a quarantined node.
-    assert admin.accepted >= NEW_ACTIONS - {"RecordAction", "ReleaseNode"}
+    assert admin.accepted | signer.accepted >= NEW_ACTIONS - {"RecordAction", "ReleaseNode"}
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")

@@ -23,14 +23,19 @@ class CommandResult(NamedTuple):
 
 
 def ringrift(*arguments: str | Path) -> CommandResult:
-    """Run `ringrift` with these arguments and no terminal."""
+    """Run `ringrift` with no terminal, and without searching the developer's network."""
+    search = "ringrift.ops.cluster_search._Search"
+    with patch.multiple(search, browse_mdns=_skip, query_tailnet=_skip):
+        return run_main(*arguments)
+
+
+def run_main(*arguments: str | Path) -> CommandResult:
+    """Run the CLI of any release with these arguments and no terminal."""
     streams = {"stdin": _make_stream(), "stdout": _make_stream(), "stderr": _make_stream()}
     with ExitStack() as stack:
         stack.callback(time.tzset)
         stack.enter_context(patch.dict(os.environ, {"COLUMNS": "100", "TZ": "UTC"}))
         stack.enter_context(patch.object(sys, "argv", ["ringrift", *map(str, arguments)]))
-        for source in ("browse_mdns", "query_tailnet"):  # Do not search the developer's network.
-            stack.enter_context(patch(f"ringrift.ops.cluster_search._Search.{source}", _skip))
         for name, stream in streams.items():
             stack.enter_context(patch.object(sys, name, stream))
         time.tzset()
