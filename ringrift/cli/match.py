@@ -34,7 +34,8 @@ def match(
     ] = 64,
     seed: Annotated[str, Parameter(help="Random seed for the openings.")] = "1",
     judge: Annotated[
-        ModelName | None, Parameter(help="Model used to filter out unbalanced openings.")
+        ModelName | None,
+        Parameter(help="Redraw openings that this model finds unbalanced, up to 1,000 times each."),
     ] = None,
     out: Annotated[
         Path | None, Parameter(help="Save raw results in matches.jsonl in this directory.")

@@ -5,6 +5,7 @@ and can be filtered for balance by a value function. The k-th opening of a seed 
 which other openings are requested.
 """
 
+import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count as numbers
@@ -31,6 +32,8 @@ ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 
 MAX_OPENING_IMBALANCE = 0.3
 """Maximum difference between any seat's utility and `even_utility` in an accepted opening."""
+
+_LOG = logging.getLogger(__name__)
 
 _MAX_OPENING_TURNS = 3
 _ATTEMPTS_PER_OPENING = 50
@@ -84,13 +87,17 @@ def derive_openings(
     about one opening in a thousand. If `judge` is given, unbalanced openings are drawn again. If
     `undecided`, so are those that the first player can win in one turn.
 
+    If the judge rejects every attempt for an index, that opening is drawn without it. The judge is
+    usually the champion, which could otherwise never be replaced if its values are wrong.
+
     Raises:
         ValueError: No suitable opening was found for an index.
     """
     sampler = _OpeningSampler(tables)
     finder = WinFinder(tables) if undecided else None
+    unjudged: list[int] = []
 
-    def derive(index: int) -> Opening:
+    def derive(index: int, judge: ValueFunction | None) -> Opening:
         for attempt in range(_MAX_ATTEMPTS_PER_INDEX):
             opening = sampler.draw(derive_seed(seed, "indexed opening", index, attempt))
             if opening is None:
@@ -100,9 +107,20 @@ def derive_openings(
                 continue
             if finder is None or not finder.find(opening.start).line:
                 return opening
-        raise ValueError(f"Found no balanced opening in {_MAX_ATTEMPTS_PER_INDEX} attempts.")
+        if judge is None:
+            raise ValueError(f"Found no playable opening in {_MAX_ATTEMPTS_PER_INDEX} attempts.")
+        # The least unbalanced attempt would depend on rounding, which differs between nodes.
+        unjudged.append(index)
+        return derive(index, None)
 
-    return {index: derive(index) for index in dict.fromkeys(indices)}
+    openings = {index: derive(index, judge) for index in dict.fromkeys(indices)}
+    if unjudged:
+        _LOG.warning(
+            "%d of %d openings are not filtered for balance: the judge rejected every attempt.",
+            len(unjudged),
+            len(openings),
+        )
+    return openings
 
 
 def random_openings(

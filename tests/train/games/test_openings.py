@@ -120,12 +120,17 @@ def test_derived_opening_and_its_cost_depend_only_on_its_index():
 
 
 @pytest.mark.extended
-def test_derived_opening_fails_if_none_is_balanced():
+def test_judge_that_rejects_every_opening_is_ignored_with_a_warning(caplog):
     def judge(states):
-        return np.array([[1.0, 0.0]] * len(states), np.float32)
+        return np.array([[1.0, 0.0, 0.0]] * len(states), np.float32)
 
-    with pytest.raises(ValueError, match="balanced"):
-        derive_openings(tables("hex8_2p"), 3, [0], judge=judge)
+    t = tables("square8_3p")
+
+    def list_keys(**options):
+        return [opening.key for opening in derive_openings(t, 3, range(4), **options).values()]
+
+    assert list_keys(judge=judge) == list_keys() != list_keys(undecided=False)
+    assert [record.levelname for record in caplog.records] == ["WARNING"]
 
 
 @pytest.mark.extended
