@@ -27,9 +27,8 @@ def read_holders(cluster):
     return row.cpu_champion, row.champion
 
 
-def fill_both_titles(cluster, directory):
-    """Promote a weak small model and then a GPU model, and return their hashes."""
-    small = save_damaged_model(directory, CONFIG, 0.5, 0)
+def fill_both_titles(cluster, directory, small):
+    """Promote a small model and then a GPU model, and return their hashes."""
     large = save_model(directory, CONFIG, initial_network(CONFIG, 0, "v3"))
     for model in (small, large):
         cluster.command("import", str(model.path))
@@ -56,7 +55,8 @@ def test_cpu_champion_is_promoted_by_a_panel_and_rolled_back(network):
         host.env |= SETTINGS
         cluster.start_worker(host, "h100" if host is gpu else "cpu")
         wait_for(f"{host.name} joins", lambda host=host: cluster.member(host), TIMEOUT_S)
-    small, large = fill_both_titles(cluster, voter.home)
+    weak = save_damaged_model(voter.home, CONFIG, 0.5)
+    small, large = fill_both_titles(cluster, voter.home, weak)
     voter.start(RINGRIFT, "serve", "cpu-champion", "--config", CONFIG.name)
 
     cluster.command("import", f"{CONFIG.name}:builtin")
@@ -77,7 +77,9 @@ def test_upgrade_from_release_0_4_keeps_both_titles(network, tmp_path):
     host.env["PYTHONPATH"] = f"{export_commit('f22057c', tmp_path)}:{path}"
     node = StandaloneNode(host, "cuda")
     node.command("drain", "--detach")
-    holders = fill_both_titles(node, host.home)
+    # That release cannot load the built-in model's version of the lookahead features.
+    small = save_model(host.home, CONFIG, initial_network(CONFIG, 0, "scout"))
+    holders = fill_both_titles(node, host.home, small)
     assert node.state().parameters.current.format == 16
     host.terminate()
     wait_for("the node stops", lambda: not is_listening(host))
