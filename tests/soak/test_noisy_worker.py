@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 
 CONFIG = Config("hex8", 2)
 CHAMPION_NOISE = 0.12
-"""It costs the built-in model about 100 Elo."""
+"""It costs the built-in model about 190 Elo."""
 TIMEOUT_S = 3_600
 
 
