@@ -29,7 +29,7 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, payload_kind
+from ringrift.node.state.work import EvaluationWork, Needs, TrainingWork, payload_kind
 from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,
@@ -47,7 +47,7 @@ def build_manual_work(
     by: str,
 ) -> AddWork:
     """Build a work item from the pipeline's defaults and the request's overrides."""
-    config, row = request.config, resolve_config(state, request.config)
+    config = resolve_config(state, request.config).name
     match request:
         case AddSelfplay(games=games):
             samples, _ = count_selfplay_samples(state, config, settings)
@@ -57,10 +57,7 @@ def build_manual_work(
                 payload = msgspec.structs.replace(payload, teacher=settings.warm_start)
             work = msgspec.structs.replace(work, payload=payload)
         case AddTraining():
-            possible = plan_training_job(state, row, settings, unreachable)
-            if not possible:
-                raise RequestError(409, f"No reachable node has the games and models of {config}")
-            (work,) = possible
+            work = _build_training(state, request, settings, unreachable)
         case AddEvaluation():
             work = size_match(state, _build_evaluation(state, request, settings), unreachable)
     if request.node is not None:
@@ -80,6 +77,28 @@ def _resolve_capable_node(state: ClusterState, given: str, work: AddWork) -> str
             "Choose another node or omit --node",
         )
     return row.id
+
+
+def _build_training(
+    state: ClusterState,
+    request: AddTraining,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str],
+) -> AddWork:
+    config = request.config
+    possible = plan_training_job(state, resolve_config(state, config), settings, unreachable)
+    if not possible:
+        raise RequestError(409, f"No reachable node has the games and models of {config}")
+    (work,) = possible
+    assert isinstance(work.payload, TrainingWork)
+    # The job would fail on every attempt, and open the circuit breakers of healthy nodes.
+    if work.payload.max_reuse * work.payload.new_rows < 1:
+        raise RequestError(
+            409,
+            f"{config} has no new samples since its last training job. "
+            "Retry once self-play has stored more games",
+        )
+    return work
 
 
 def _resolve_opponent(state: ClusterState, config: str, name: str) -> str:

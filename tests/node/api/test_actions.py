@@ -295,6 +295,20 @@ async def test_manual_training_is_queued_before_it_is_due() -> None:
         await make_handler(ledger).act(AddTraining(config="hex8_2p"))
 
 
+async def test_manual_training_without_new_samples_is_refused() -> None:
+    ledger = make_ledger()
+    ledger.register(1)
+    ledger.publish(7, games=ledger.state.shards.rows[sha(1)].facts.full_rows)
+    with pytest.raises(RequestError, match="no new samples") as refusal:
+        await make_handler(ledger).act(AddTraining(config="hex8_2p"))
+    assert refusal.value.status == 409
+    assert not ledger.state.work.live("hex8_2p", "training")
+
+    ledger.register(2)
+    reply = await make_handler(ledger).act(AddTraining(config="hex8_2p"))
+    assert ledger.state.work.rows[reply.index].payload.new_rows > 0
+
+
 @pytest.mark.parametrize(("node", "needs_gpu"), [(None, True), ("n", False)])
 async def test_explicit_node_overrides_gpu_requirement(node: str | None, needs_gpu: bool) -> None:
     ledger = Ledger.bootstrap()
