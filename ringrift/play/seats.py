@@ -24,7 +24,7 @@ BUILT_IN_PLAYERS = (HUMAN, *sorted([*_PLAYER_ALIASES, *BASELINES]), RECORDED)
 
 def choose_fair_seat(players: int) -> int:
     """Return a seat that gives a new player an even or better start."""
-    # The built-in models give seat 2 of two over 80% on the small boards, and about 58% on the
+    # The built-in models give seat 2 of two over 80% on the small boards, and about 60% on the
     # large ones. With more players, every seat is within three points of an even share.
     return 2 if players == 2 else 1
 
