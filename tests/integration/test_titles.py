@@ -2,13 +2,14 @@
 
 import json
 
-from ringrift import load_model
+from ringrift import Client, load_model
 from ringrift.engine.config import Config
 from ringrift.node.state.formats import NEWEST
 from ringrift.train.network import initial_network
-from tests.support.integration.cluster import Cluster, StandaloneNode, is_listening
+from tests.support.integration.cluster import Cluster, data_directory, has_intact_file, is_listening
 from tests.support.integration.hosts import RINGRIFT, wait_for
 from tests.support.integration.wheels import export_commit
+from tests.support.paths import ROOT
 from tests.support.simulated_gpu import build_environment
 from tests.support.train.damaged_models import save_damaged_model, save_model
 
@@ -27,15 +28,15 @@ def read_holders(cluster):
     return row.cpu_champion, row.champion
 
 
-def fill_both_titles(cluster, directory, small):
-    """Promote a small model and then a GPU model, and return their hashes."""
-    large = save_model(directory, CONFIG, initial_network(CONFIG, 0, "v3"))
-    for model in (small, large):
-        cluster.command("import", str(model.path))
-        cluster.command("promote", CONFIG.name, model.sha256)
-    holders = small.sha256, large.sha256
-    wait_for("both titles are held", lambda: read_holders(cluster) == holders, TIMEOUT_S)
-    return holders
+def save_gpu_model(directory):
+    return save_model(directory, CONFIG, initial_network(CONFIG, 0, "v3"))
+
+
+def promote(cluster, model):
+    """Import and promote a model, and return its hash."""
+    cluster.command("import", str(model.path))
+    cluster.command("promote", CONFIG.name, model.sha256)
+    return model.sha256
 
 
 def get_served_model(host):
@@ -55,8 +56,9 @@ def test_cpu_champion_is_promoted_by_a_panel_and_rolled_back(network):
         host.env |= SETTINGS
         cluster.start_worker(host, "h100" if host is gpu else "cpu")
         wait_for(f"{host.name} joins", lambda host=host: cluster.member(host), TIMEOUT_S)
-    weak = save_damaged_model(voter.home, CONFIG, 0.5)
-    small, large = fill_both_titles(cluster, voter.home, weak)
+    small = promote(cluster, save_damaged_model(voter.home, CONFIG, 0.5))
+    large = promote(cluster, save_gpu_model(voter.home))
+    wait_for("both titles are held", lambda: read_holders(cluster) == (small, large), TIMEOUT_S)
     voter.start(RINGRIFT, "serve", "cpu-champion", "--config", CONFIG.name)
 
     cluster.command("import", f"{CONFIG.name}:builtin")
@@ -70,21 +72,55 @@ def test_cpu_champion_is_promoted_by_a_panel_and_rolled_back(network):
     assert read_holders(cluster) == (small, large)
 
 
-def test_upgrade_from_release_0_4_keeps_both_titles(network, tmp_path):
-    host = network.add_host("node")
-    host.env |= build_environment() | SETTINGS
-    path = host.env["PYTHONPATH"]
-    host.env["PYTHONPATH"] = f"{export_commit('f22057c', tmp_path)}:{path}"
-    node = StandaloneNode(host, "cuda")
-    node.command("drain", "--detach")
-    # That release cannot load the built-in model's version of the lookahead features.
-    small = save_model(host.home, CONFIG, initial_network(CONFIG, 0, "scout"))
-    holders = fill_both_titles(node, host.home, small)
-    assert node.state().parameters.current.format == 16
-    host.terminate()
-    wait_for("the node stops", lambda: not is_listening(host))
+def read_ratings(cluster):
+    with Client(data_directory(cluster.voters[0]) / "node.sock") as client:
+        models = client.models().models
+    return {model.sha256: model.rating for model in models if model.rating.elo is not None}
 
-    host.env["PYTHONPATH"] = path
-    node = StandaloneNode(host, "cuda")
-    wait_for("the new format", lambda: node.state().parameters.current.format == NEWEST)
-    assert read_holders(node) == holders
+
+def restart_voter(voter, *options):
+    voter.terminate()
+    wait_for(f"{voter.name} stops", lambda: not is_listening(voter))
+    voter.start(RINGRIFT, "node", "--data", data_directory(voter), *options)
+    wait_for(f"{voter.name} starts", lambda: is_listening(voter))
+    with Client(data_directory(voter) / "node.sock") as client:
+        wait_for(f"{voter.name} is ready", lambda: client.status().readiness == "ready")
+
+
+def test_rolling_upgrade_from_release_0_4_keeps_games_titles_and_ratings(network, tmp_path):
+    source = export_commit("f22057c", tmp_path)
+    env = {"PYTHONPATH": str(source), "RINGRIFT_PIPELINE_CONFIGS": CONFIG.name}
+    cluster = Cluster(network, computing_voters=1, env=env)
+    trainer, gpu, _ = cluster.voters
+    wait_for(
+        "a rated champion", lambda: read_holders(cluster)[1] in read_ratings(cluster), TIMEOUT_S
+    )
+    # Training continues, but only matches could change the titles and ratings.
+    trainer.env["RINGRIFT_WORKER_KINDS"] = "selfplay,training"
+    restart_voter(trainer)
+    # The titles separate only in a cluster with a GPU.
+    cluster.command("drain", gpu.name, "--detach")
+    gpu.env |= build_environment()
+    gpu.env["PYTHONPATH"] = f"{source}:{gpu.env['PYTHONPATH']}"
+    restart_voter(gpu, "--profile", "cuda")
+    _, small = read_holders(cluster)
+    holders = small, promote(cluster, save_gpu_model(trainer.home))
+    wait_for("both titles are held", lambda: read_holders(cluster) == holders)
+    before = cluster.state()
+    rating = wait_for("the rating", lambda: read_ratings(cluster).get(small))
+    assert before.parameters.current.format == 16
+
+    for voter in reversed(cluster.voters):
+        voter.env["PYTHONPATH"] = voter.env["PYTHONPATH"].replace(str(source), str(ROOT))
+        restart_voter(voter)
+    wait_for("the new format", lambda: cluster.state().parameters.current.format == NEWEST)
+    models = cluster.state().models.rows.keys()
+    wait_for("a new model", lambda: cluster.state().models.rows.keys() - models, TIMEOUT_S)
+
+    after = cluster.state()
+    assert after.shards.rows.keys() > before.shards.rows.keys()
+    assert all(has_intact_file(trainer, sha256) for sha256 in (*before.shards.rows, *holders))
+    assert read_holders(cluster) == holders
+    assert after.models.rows[small].matches == before.models.rows[small].matches
+    # Ratings are computed from those matches, which the two releases weigh differently.
+    assert abs(read_ratings(cluster)[small].elo - rating.elo) < 2 * rating.standard_error

@@ -63,12 +63,15 @@ class StandaloneNode:
 
 
 class Cluster:
-    def __init__(self, network: Network, computing_voters: int = 0) -> None:
+    def __init__(
+        self, network: Network, computing_voters: int = 0, env: dict[str, str] | None = None
+    ) -> None:
         self.network = network
         self.voters = [network.add_host(f"voter{number}") for number in range(3)]
         for voter in self.voters:
             # The tests wait for trained champions, which take long to beat a built-in model.
             voter.env["RINGRIFT_PIPELINE_INITIAL_MODELS"] = "random"
+            voter.env |= env or {}
         for voter in self.voters[:computing_voters]:
             voter.env["RINGRIFT_WORKER_KINDS"] = "selfplay,training,evaluation"
             voter.env["RINGRIFT_WORKER_SLOTS"] = "1"
