@@ -119,6 +119,12 @@ def test_derived_opening_and_its_cost_depend_only_on_its_index():
     assert len(judged) < 20
 
 
+def test_derived_opening_fails_if_every_game_ends_during_it(monkeypatch):
+    monkeypatch.setattr("ringrift.train.games.openings.play_random_turns", lambda *_: ([], []))
+    with pytest.raises(ValueError, match="no playable opening"):
+        derive_openings(tables("hex8_2p"), 3, [0])
+
+
 @pytest.mark.extended
 def test_judge_that_rejects_every_opening_is_ignored_with_a_warning(caplog):
     def judge(states):
