@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import get_args
+from unittest.mock import MagicMock
 
 import msgspec
 import pytest
@@ -312,3 +313,13 @@ def test_invalid_results_are_rejected(
     with pytest.raises(JobError, match=message) as raised:
         validate(job, result, registered)
     assert "worker.command" in suggest_repair(str(raised.value), "worker", ()).text
+
+
+@pytest.mark.parametrize(
+    ("config", "samples", "version"),
+    [("hex8_2p", 499_999, 1), ("hex8_2p", 500_000, 2), ("hexagonal_2p", 1, 2)],
+)
+def test_small_boards_start_with_the_cheaper_lookahead_features(config, samples, version):
+    context = MagicMock(config=config, features=Features(NEWEST))
+    job = TrainingHandler().build_job(MagicMock(rows_seen=samples), context)
+    assert job.lookahead_version == version

@@ -38,6 +38,6 @@ async def test_shard_quality_is_recorded_only_after_format_upgrade(
     ("state_format", "undecided", "version"), [(16, False, 1), (NEWEST, True, 2)]
 )
 def test_openings_and_lookahead_change_only_after_format_upgrade(state_format, undecided, version):
-    context = MagicMock(features=Features(state_format))
+    context = MagicMock(config="square19_2p", features=Features(state_format))
     assert EvaluationHandler().build_job(MagicMock(), context).undecided_openings == undecided
     assert TrainingHandler().build_job(MagicMock(), context).lookahead_version == version

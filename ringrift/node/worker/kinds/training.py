@@ -18,8 +18,9 @@ from ringrift.node.worker.kinds.base import (
     ResultContext,
     WorkHandler,
 )
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.header import read_architecture
-from ringrift.wire.job import Preset, TrainingDone, TrainingJob
+from ringrift.wire.job import LookaheadVersion, Preset, TrainingDone, TrainingJob
 from ringrift.wire.presets import (
     LARGE_MODEL_BYTES,
     LOOKAHEAD_TRUNKS,
@@ -32,6 +33,9 @@ MIN_FLOP_PER_GPU = 1e15
 """The work that justifies another GPU: about 20 s, which outweighs starting its process."""
 MAX_TRAINING_S = 600.0
 """A longer job would hold back its model, and the games since its start would leave the window."""
+MIN_SAMPLES_FOR_LOOKAHEAD_2 = 500_000
+"""Weak models crowd a small board with stacks, where version 2 takes up to four times as long as
+version 1. The lost games cost more strength than the additional wins provide."""
 
 
 class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
@@ -91,7 +95,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             checkpoint=checkpoint,
             fine_tune=work.fine_tune is True,
             max_seconds=MAX_TRAINING_S,
-            lookahead_version=2 if context.features.lookahead_version_2 else 1,
+            lookahead_version=_choose_lookahead_version(work, context),
         )
 
     def build_outcome(
@@ -137,3 +141,11 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         # Each GPU has its own process, which needs a core.
         limits = job.threads, job.batch_size // MIN_SAMPLES_PER_GPU, int(flop / MIN_FLOP_PER_GPU)
         return max(1, min(limits))
+
+
+def _choose_lookahead_version(work: TrainingWork, context: BuildContext) -> LookaheadVersion:
+    """Return the lowest version for the new model. A parent with a higher version keeps it."""
+    if not context.features.lookahead_version_2:
+        return 1
+    is_affordable = is_large_board(context.config) or work.rows_seen >= MIN_SAMPLES_FOR_LOOKAHEAD_2
+    return 2 if is_affordable else 1
