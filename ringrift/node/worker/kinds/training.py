@@ -35,7 +35,7 @@ MAX_TRAINING_S = 600.0
 """A longer job would hold back its model, and the games since its start would leave the window."""
 MIN_SAMPLES_FOR_LOOKAHEAD_2 = 500_000
 """Weak models crowd a small board with stacks, where version 2 takes up to four times as long as
-version 1. The lost games cost more strength than the additional wins provide."""
+version 1. At that stage, more games per hour outweigh more accurate features."""
 
 
 class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
