@@ -81,13 +81,19 @@ def _fill_runs(seeds: np.uint64, inside: np.uint64) -> np.uint64:
 
 
 @kernel
-def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, offset: int) -> bool:
-    """Extend the area from row `x + offset` into row `x` and return whether it grew."""
+def _touched_from(t: Tables, area: Bits, x: int, offset: int) -> np.uint64:
+    """Return the cells of row `x` that share a side with the area's cells in row `x + offset`."""
     touched = area[x + offset]
     if t.is_hex == 1:
         # Hex neighbors are shifted in opposite directions in the rows above and below.
         touched |= touched >> ONE if offset < 0 else touched << ONE
-    new = touched & inside[x] & ~area[x]
+    return touched
+
+
+@kernel
+def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, offset: int) -> bool:
+    """Extend the area from row `x + offset` into row `x` and return whether it grew."""
+    new = _touched_from(t, area, x, int64(offset)) & inside[x] & ~area[x]
     if new == ZERO:
         return False
     area[x] = _fill_runs(new | area[x], inside[x])
@@ -107,6 +113,30 @@ def flood_fill(t: Tables, inside: Bits, area: Bits) -> None:
             grew = _grow_row(t, inside, area, x, -1) or grew
         for x in range(t.height - 2, -1, -1):
             grew = _grow_row(t, inside, area, x, 1) or grew
+
+
+@kernel
+def is_plainly_connected(t: Tables, area: Bits) -> bool:
+    """Return whether a quick test proves that `area` is connected. False means unknown.
+
+    The test starts from a row that is a single run. Every run of the other rows must touch the
+    next row toward it. Most boards pass, in a fraction of the time of a flood fill.
+    """
+    origin = int64(-1)
+    for x in range(t.height):
+        lowest = area[x] & (~area[x] + ONE)
+        if origin < 0 and area[x] != ZERO and (area[x] + lowest) & area[x] == ZERO:
+            origin = x
+    if origin < 0:
+        return False
+    for x in range(t.height):
+        if x != origin:
+            touched = _touched_from(t, area, x, 1 if x < origin else -1)
+            # Adding a run's lowest bit carries out of the run only if none of its cells is touched.
+            starts = area[x] & ~(area[x] << ONE)
+            if ((area[x] & ~touched) + starts) & ~area[x] != ZERO:
+                return False
+    return True
 
 
 @kernel

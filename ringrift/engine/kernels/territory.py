@@ -19,6 +19,7 @@ from ringrift.engine.kernels.board import (
     eliminate_stack,
     flood_fill,
     has_buried_ring,
+    is_plainly_connected,
     list_cells,
     write_border,
     write_open_cells,
@@ -155,16 +156,19 @@ AREA = 3
 
 @kernel
 def _write_payers(t: Tables, s: Row, scratch: Scratch) -> bool:
-    """Build the bitboard of stacks that can pay for a region and return whether any exist."""
+    """Build the bitboard of stacks that can pay for a region and return whether any exist.
+
+    `scratch.bits` must hold the position's bitboards.
+    """
+    seat = int64(s[SEAT])
     payers = scratch.areas[PAYERS]
+    if s[REC] == 0:
+        copy(scratch.bits[STACK + seat], payers)
+        return s[STACKS + seat] > 0
     payers[:] = ZERO
     any_payer = False
     for c in range(t.cells):
-        content = s[CELLS + c]
-        pays = content == STACK + s[SEAT]
-        if s[REC] == 1:
-            pays = content >= STACK and has_buried_ring(t, s, c, int64(s[SEAT]))
-        if pays:
+        if s[CELLS + c] >= STACK and has_buried_ring(t, s, c, seat):
             payers[cell_row(t, c)] |= cell_bit(t, c)
             any_payer = True
     return any_payer
@@ -241,9 +245,9 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
     seat = int64(s[SEAT])
     if s[REC] == 0 and s[STACKS + seat] == 0:
         return 0
+    build_bitboards(t, s, scratch.bits)
     if not _write_payers(t, s, scratch):
         return 0
-    build_bitboards(t, s, scratch.bits)
     active = 0
     for q in range(t.players):
         if s[RINGS + q] > 0:
@@ -260,6 +264,8 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
             border = MARKER + owner
             color = owner + 1
         write_open_cells(t, scratch.bits, border, inside)
+        if is_plainly_connected(t, inside):
+            continue
         copy(inside, left)
         for x in range(t.height):
             while left[x] != ZERO:
