@@ -3,10 +3,19 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+import numpy as np
+
 from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import position_hash
-from ringrift.engine.state import SEAT, WINNER, Row, Tables
-from ringrift.train.tactics.walk import MAX_DEPTH, TURN_END, Allowance, MoveLimits, TurnWalker
+from ringrift.engine.state import SEAT, WINNER, Moves, Row, Tables
+from ringrift.train.tactics.walk import (
+    MAX_DEPTH,
+    TURN_END,
+    Allowance,
+    MoveLimits,
+    TurnWalker,
+    pack_lines,
+)
 from ringrift.train.tactics.wins import WinFinder, WinSearch
 
 QUESTIONS_PER_DECISION = 4
@@ -30,7 +39,7 @@ class Verdicts:
     allowance: Allowance
     safe: list[int] = field(default_factory=list[int])
     lost: dict[int, int] = field(default_factory=dict[int, int])
-    threats: list[tuple[int, ...]] = field(default_factory=list[tuple[int, ...]])
+    threats: Moves = field(default_factory=pack_lines)
 
 
 class SafetyChecker:
@@ -78,14 +87,14 @@ class SafetyChecker:
         if end[WINNER] >= 0:
             return int(end[WINNER])
         allowance = verdicts.allowance
-        if verdicts.threats and self._finder.retry(end, verdicts.threats, allowance):
+        if self._finder.retry(end, verdicts.threats, allowance):
             return int(end[SEAT])
         reply = self._find_reply(end, allowance.stopping)
         # A cached reply is charged too, so that the verdicts do not depend on earlier calls.
         allowance.positions -= reply.positions
         if not reply.line:
             return None
-        verdicts.threats = [reply.line, *verdicts.threats][:_MAX_THREATS]
+        verdicts.threats = np.vstack((pack_lines([reply.line]), verdicts.threats))[:_MAX_THREATS]
         return int(end[SEAT])
 
     def _find_reply(self, end: Row, stopping: Callable[[], bool]) -> WinSearch:

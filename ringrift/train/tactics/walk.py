@@ -33,6 +33,8 @@ _PENDING_MOVES = 1 << 14
 _EXPLORED_SLOTS = 1 << 14
 _POSITIONS_PER_POLL = 2048
 """A few milliseconds of work."""
+_RETRY_SLACK = 8
+"""Extra positions for following a known win, which let a claim or a payment differ."""
 
 # Indices into `_Stack.registers`. `_CUTS` counts the moves that a limit left unexplored.
 _DEPTH, _POSITIONS, _CUTS, _SALT, _GOAL, _MAX_CAPTURES, _OMITTED, _FATAL = range(8)
@@ -72,6 +74,7 @@ class _Stack(NamedTuple):
     registers: NDArray[np.int64]
     frames: NDArray[np.int64]  # [MAX_DEPTH + 1, columns]
     rows: NDArray[np.int16]  # [MAX_DEPTH + 1, state_size]
+    starts: Moves  # the legal moves of `rows[0]`, during a retry
     pending: Moves
     preferred: Moves  # [MAX_DEPTH + 1] moves to try first, followed by -1
     explored: NDArray[np.int64]  # salted hashes of the fully explored decisions
@@ -159,6 +162,46 @@ def _advance(t: Tables, w: _Stack, positions: int) -> int:
     return _PAUSED
 
 
+@kernel
+def _retry_wins(t: Tables, w: _Stack, row: Row, lines: Moves) -> tuple[bool, int]:
+    """Walk briefly along each line. Return whether one wins, and the positions to charge."""
+    r = w.registers
+    r[_GOAL] = WIN
+    r[_OMITTED] = r[_FATAL] = 0
+    r[_MAX_CAPTURES] = MAX_DEPTH
+    copy(row, w.rows[0])
+    count = legal_moves(t, row, w.starts, w.scratch)
+    charged = int64(0)
+    for i in range(len(lines)):
+        is_legal = False
+        for k in range(count):
+            is_legal |= w.starts[k] == lines[i, 0]
+        if not is_legal:
+            continue
+        positions = int64(_RETRY_SLACK)
+        for k in range(MAX_DEPTH):
+            w.preferred[k] = lines[i, k + 1]
+            if w.preferred[k] < 0:
+                break
+            positions += 2
+        w.pending[0] = lines[i, 0]
+        w.frames[0, _END] = 1
+        r[_DEPTH] = r[_CUTS] = 0
+        r[_SALT] += 1
+        charged += positions
+        if _advance(t, w, positions) != _PAUSED:
+            return True, charged
+    return False, charged
+
+
+def pack_lines(lines: Sequence[Sequence[int]] = ()) -> Moves:
+    """Return one row of moves per line, padded with -1, for `TurnWalker.retry_wins`."""
+    packed = np.full((len(lines), MAX_DEPTH + 1), -1, np.int64)
+    for row, line in zip(packed, lines, strict=True):
+        row[: len(line)] = line
+    return packed
+
+
 class TurnWalker:
     """The buffers for one walk at a time, under one set of rules."""
 
@@ -169,6 +212,7 @@ class TurnWalker:
                 registers=np.zeros(_FATAL + 1, np.int64),
                 frames=np.zeros((MAX_DEPTH + 1, _HASH + 1), np.int64),
                 rows=np.zeros((MAX_DEPTH + 1, tables.state_size), np.int16),
+                starts=np.zeros(tables.max_moves, np.int64),
                 pending=np.zeros(tables.max_moves + _PENDING_MOVES, np.int64),
                 preferred=np.zeros(MAX_DEPTH + 1, np.int64),
                 explored=np.zeros(_EXPLORED_SLOTS, np.int64),
@@ -186,6 +230,12 @@ class TurnWalker:
     def line(self) -> tuple[int, ...]:
         """The first move and the decisions that lead to the latest position of the walk."""
         return tuple(self._stack.frames[: self._stack.registers[_DEPTH] + 1, _MOVE].tolist())
+
+    def retry_wins(self, row: Row, lines: Moves, allowance: Allowance) -> bool:
+        """Return whether one of the packed `lines` wins, perhaps with small changes."""
+        wins, positions = _retry_wins(self._tables, self._stack, row, lines)
+        allowance.positions -= positions
+        return wins
 
     def walk(
         self,

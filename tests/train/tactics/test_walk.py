@@ -6,7 +6,7 @@ from ringrift import Game
 from ringrift.engine.moves import SKIP_CAPTURE
 from ringrift.engine.notation import format_state
 from ringrift.train.data.replay import Referee
-from ringrift.train.tactics.walk import TURN_END, Allowance, MoveLimits, TurnWalker
+from ringrift.train.tactics.walk import TURN_END, Allowance, MoveLimits, TurnWalker, pack_lines
 from ringrift.train.tactics.wins import WinFinder
 from tests.support.player import RECOVERY, play_randomly
 from tests.support.tactics import DECLINED_CAPTURE, LONG_CHAIN
@@ -55,3 +55,14 @@ def test_win_does_not_rely_on_an_unusable_move():
     assert SKIP_CAPTURE in finder.find(game.row).line
     assert not finder.find(game.row, limits=MoveLimits(omitted_kinds=(SKIP_CAPTURE,))).line
     assert not finder.find(game.row, limits=MoveLimits(fatal_kinds=(SKIP_CAPTURE,))).line
+
+
+def test_known_win_is_retried_at_a_small_cost():
+    game = Game.from_text(DECLINED_CAPTURE)
+    finder = WinFinder(game.tables)
+    lines = pack_lines([(SKIP_CAPTURE,), finder.find(game.row).line])
+    allowance = Allowance(100)
+    assert finder.retry(game.row, lines, allowance)
+    assert 0 < allowance.positions < 100
+    assert not finder.retry(game.row, lines[:1], allowance)
+    assert not finder.retry(Game.new(game.config).row, lines, allowance)
