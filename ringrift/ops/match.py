@@ -129,6 +129,11 @@ class _Match:
 
     def add_part(self, part: EvaluationDone) -> None:
         self._parts.append(part)
+        if part.unbalanced_openings:
+            self._reporter.warn(
+                f"{self._name}: played {plural(part.unbalanced_openings, 'unbalanced opening')}, "
+                "because the judge rejected every attempt. Choose another --judge."
+            )
         try:
             if self._out is not None:
                 save_result(self._out, self.plan, part)

@@ -175,4 +175,5 @@ def merge_results(parts: Sequence[EvaluationDone]) -> EvaluationDone:
         distinct_openings=len(set(openings)),
         distinct_games=len({final for games in finals for final in games}),
         seconds=sum(part.seconds for part in parts),
+        unbalanced_openings=sum(part.unbalanced_openings for part in parts),
     )

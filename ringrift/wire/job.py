@@ -421,6 +421,7 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
         finals: The hashes of the final positions from each opening, as 16 hex digits.
         early: Whether a sequential test was allowed to end the match.
         verdict: That test's result: `accepted`, `rejected`, or `continue` if openings ran out.
+        unbalanced_openings: The number of openings for which the judge rejected every attempt.
     """
 
     opponent: str
@@ -435,6 +436,7 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
     finals: tuple[tuple[str, ...], ...] = ()
     early: bool = False
     verdict: str | None = None
+    unbalanced_openings: int = 0
 
 
 class GamesDone(msgspec.Struct, frozen=True, tag="games", tag_field="of"):

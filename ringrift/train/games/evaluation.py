@@ -89,6 +89,7 @@ def run_evaluation(
         finals=tuple(tuple(f"{final:016x}" for final in block) for block in match.finals),
         early=match.early,
         verdict=verdict,
+        unbalanced_openings=sum(key in match.unbalanced for key in match.openings),
     )
     return Finished(result=done, partial=job.error is None and len(match.blocks) < job.openings)
 

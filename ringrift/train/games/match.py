@@ -30,6 +30,7 @@ class Match:
         finals: Final position hashes, indexed by block and the lone player's seat.
         first_opening: Index of the first block's opening.
         early: Whether early stopping was enabled, which biases the score away from even.
+        unbalanced: Hashes of the openings that were played although the judge rejected them.
     """
 
     blocks: tuple[int, ...]
@@ -37,6 +38,7 @@ class Match:
     finals: tuple[tuple[int, ...], ...]
     first_opening: int = 0
     early: bool = False
+    unbalanced: frozenset[int] = frozenset()
 
     @property
     def rotations(self) -> int:
@@ -91,6 +93,7 @@ def merge_matches(parts: Sequence[Match]) -> Match:
         tuple(block for part in parts for block in part.finals),
         parts[0].first_opening,
         any(part.early for part in parts),
+        frozenset(key for part in parts for key in part.unbalanced),
     )
 
 
@@ -171,6 +174,7 @@ def play_match(
         tuple(starts[index].key for index in indices[:complete]),
         tuple(tuple(game.final for game in block) for block in blocks),
         first_opening,
+        unbalanced=frozenset(each.key for each in starts.values() if each.is_unbalanced),
     )
 
 

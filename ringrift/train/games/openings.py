@@ -7,7 +7,7 @@ which other openings are requested.
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count as numbers
 from itertools import islice
 
@@ -45,10 +45,15 @@ _OPENING_BATCH_SIZE = 64
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """A starting position and its symmetry-invariant hash."""
+    """A starting position and its symmetry-invariant hash.
+
+    Attributes:
+        is_unbalanced: Whether it was kept only because the judge rejected every attempt.
+    """
 
     start: Row
     key: int
+    is_unbalanced: bool = False
 
 
 def make_value_function(tables: Tables, evaluator: SearchEvaluator) -> ValueFunction:
@@ -95,7 +100,6 @@ def derive_openings(
     """
     sampler = _OpeningSampler(tables)
     finder = WinFinder(tables) if undecided else None
-    unjudged: list[int] = []
 
     def derive(index: int, judge: ValueFunction | None) -> Opening:
         for attempt in range(_MAX_ATTEMPTS_PER_INDEX):
@@ -110,14 +114,13 @@ def derive_openings(
         if judge is None:
             raise ValueError(f"Found no playable opening in {_MAX_ATTEMPTS_PER_INDEX} attempts.")
         # The least unbalanced attempt would depend on rounding, which differs between nodes.
-        unjudged.append(index)
-        return derive(index, None)
+        return replace(derive(index, None), is_unbalanced=True)
 
     openings = {index: derive(index, judge) for index in dict.fromkeys(indices)}
-    if unjudged:
+    if unbalanced := sum(opening.is_unbalanced for opening in openings.values()):
         _LOG.warning(
             "%d of %d openings are not filtered for balance: the judge rejected every attempt.",
-            len(unjudged),
+            unbalanced,
             len(openings),
         )
     return openings
