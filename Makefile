@@ -76,6 +76,7 @@ wheel: $(VENV)/.dev  ## build dist/*.whl with kernels precompiled for this CPU t
 	@rm -rf build/wheel
 	@rm -f dist/ringrift-*.whl
 	$(BIN)/python -m ringrift.train.runner.precompile
+	$(BIN)/python -m ringrift.serve.precompile
 	@find build/wheel -name '*lock' -delete
 	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation -w dist .
 

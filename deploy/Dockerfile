@@ -37,6 +37,7 @@ COPY ringrift ringrift
 ARG COMMIT
 RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" > ringrift/COMMIT; fi \
     && XDG_CACHE_HOME=/tmp/cache python -B -m ringrift.train.runner.precompile \
+    && XDG_CACHE_HOME=/tmp/cache python -B -m ringrift.serve.precompile \
     && find /tmp/cache -name '*lock' -delete \
     && RINGRIFT_COMPILED=/tmp/cache/ringrift/numba pip install --no-deps . \
     && chmod -R a+rX /opt/ringrift/lib/*/site-packages/ringrift \

@@ -151,6 +151,8 @@ def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> No
             assert (results["failures"], replies.count('"place_ring"')) == ([], 16)
             assert limit.count_kills() == 0 and "worker_restarts_total 0.0" in metrics
             assert is_healthy()
+            compiled = podman.run("exec", "ai", "find", "/data", "/tmp", "-name", "*.nbc")
+            assert not compiled, "The compiler takes memory from the search trees."
             podman.run("stop", "--time=30", "ai")
             assert podman.run("inspect", "--format={{.State.ExitCode}}", "ai") == "0"
 

@@ -11,8 +11,10 @@ from ringrift.engine import moves
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import fill_region, new_scratch, next_choice_for_move
+from ringrift.engine.kernels.board import collapse, set_marker
 from ringrift.engine.kernels.movement import has_move_or_capture
 from ringrift.engine.moves import KIND_MASK
+from ringrift.engine.state import Tables, new_state
 from ringrift.player.levels import MIN_TACTICAL_SIMULATIONS, Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import (
@@ -27,6 +29,7 @@ from ringrift.serve.webgame.messages import (
 from ringrift.serve.webgame.moves import MoveWriter
 from ringrift.serve.webgame.positions import WebPosition, get_config_name, read_position
 from ringrift.serve.webgame.referee import WebReferee
+from ringrift.train.tactics.walk import Allowance, TurnWalker, pack_lines
 
 if TYPE_CHECKING:
     from ringrift.player.model import Model
@@ -139,17 +142,26 @@ def score_position(
 def warm_up(model: "Model") -> None:
     """Load or compile the kernels that requests need, so that the first request is not slow."""
     game = model.new_game()
-    row, t = game.row, game.tables
     model.analyzers.analyze(game, Level(simulations=2, temperature=1.0), 0, Deadline())
-    # Only rare positions need these three.
-    has_move_or_capture(t, row, 0)
-    next_choice_for_move(t, row, moves.SKIP_PLACEMENT)
-    fill_region(t, row, moves.REGION, new_scratch(t))
+    _load_late_kernels(game.tables)
     game.play(game.legal()[0])
     playable = WebReferee(
         WebPosition(game, is_sandbox=False, follows_payment=False)
     ).list_playable()
     model.analyzers.analyze(Game.from_text(game.state), _FORCED_STRENGTH, 0, Deadline(), playable)
+
+
+def _load_late_kernels(t: Tables) -> None:
+    """Call the kernels that the first turn of a game does not need."""
+    row = new_state(t)
+    has_move_or_capture(t, row, 0)
+    next_choice_for_move(t, row, moves.SKIP_PLACEMENT)
+    fill_region(t, row, moves.REGION, new_scratch(t))
+    TurnWalker(t).retry_wins(row, pack_lines(), Allowance(0))
+    set_marker(row, 0, 0)
+    collapse(row, 1, 0)
+    for read_field in (moves.field_a, moves.field_b, moves.field_c, moves.field_d):
+        read_field(0)
 
 
 def _estimate_wins(
