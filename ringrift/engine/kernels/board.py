@@ -124,9 +124,10 @@ def is_plainly_connected(t: Tables, area: Bits) -> bool:
     """
     origin = int64(-1)
     for x in range(t.height):
-        lowest = area[x] & (~area[x] + ONE)
-        if origin < 0 and area[x] != ZERO and (area[x] + lowest) & area[x] == ZERO:
-            origin = x
+        if origin < 0 and area[x] != ZERO:
+            lowest = area[x] & ~(area[x] - ONE)
+            if (area[x] + lowest) & area[x] == ZERO:
+                origin = x
     if origin < 0:
         return False
     for x in range(t.height):
