@@ -83,7 +83,7 @@ class Features:
     concurrent_tracks = Feature(f.CONCURRENT_TRACKS)
     indexed_openings = Feature(f.INDEXED_OPENINGS)
 
-    # Format 17, not released yet.
+    # Format 17, released in 0.5.0.
     target_entropy = Feature(f.TARGET_ENTROPY)
     builtin_opponent = Feature(f.BUILTIN_OPPONENT)
     titles = Feature(f.TITLES)
