@@ -33,7 +33,7 @@ from ringrift.node.sim.workloads import (
     Worker,
     build_setup_entries,
 )
-from ringrift.node.state.formats import NEWEST, RELEASED
+from ringrift.node.state.formats import NEWEST, UPGRADE_SOURCES
 from ringrift.wire.raft import Voters
 
 RUN_DURATION_S = 60.0
@@ -90,7 +90,7 @@ def build_seed_result(
 def choose_first_format(seed: int) -> int:
     """Return the state format in which a seed starts. Some take the released formats in turn."""
     turn, position = divmod(seed, SEEDS_PER_UPGRADE)
-    return RELEASED[turn % len(RELEASED)] if position == 1 else NEWEST
+    return UPGRADE_SOURCES[turn % len(UPGRADE_SOURCES)] if position == 1 else NEWEST
 
 
 class Simulation:

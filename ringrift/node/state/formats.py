@@ -187,6 +187,9 @@ NEWEST = 17
 RELEASED = (1, 9, 14, 15, 16)
 """The newest format of each release. A cluster uses the others only during an upgrade."""
 
+UPGRADE_SOURCES = tuple(number for number in RELEASED if number < NEWEST)
+"""The released formats from which this version upgrades a cluster."""
+
 SINCE: dict[str, int] = {
     "EvaluationWork.first_opening": PARTIAL_MATCHES,
     "ForgetShards": LOST_FILES,
