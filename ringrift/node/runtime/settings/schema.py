@@ -428,7 +428,7 @@ class PipelineSettings(Section, frozen=True):
         Meta(
             description="simulations per move in evaluation matches; tests against the champion, "
             "and all matches on square19 and hexagonal, use a quarter of this, but not fewer than "
-            "8 (or the setting, if lower)"
+            "8 (or the setting, if lower); equal-time tests between architectures ignore it"
         ),
     ] = 32
     rating_precision: Annotated[
