@@ -22,30 +22,38 @@ def assert_architecture_works(network: Network, preset: Preset) -> None:
     settings = {
         "EXTRA_NETWORKS": preset, "MIN_NEW_SAMPLES": 20, "MAX_REUSE": 1, "BATCH_SIZE": 16,
         "FULL_SIMULATIONS": 2, "CHEAP_SIMULATIONS": 2, "EVALUATION_SIMULATIONS": 2,
-        "FULL_ROOT_MOVES": 2, "CHEAP_ROOT_MOVES": 2, "EVALUATION_SHARE": 1,
+        "FULL_ROOT_MOVES": 2, "CHEAP_ROOT_MOVES": 2, "EVALUATION_SHARE": 0,
         "SELFPLAY_GAMES_PER_ITEM": 4, "PARALLEL_GAMES": 4, "GAMES_PER_SHARD": 4,
     }  # fmt: skip
     host.env |= {f"RINGRIFT_PIPELINE_{name}": str(value) for name, value in settings.items()}
     node = StandaloneNode(host, "laptop")
 
-    def find_model(*, evaluated: bool):
-        models = node.state().models.rows.values()
-        return next((m for m in models if m.track == preset and (m.matches or not evaluated)), None)
+    def find_model():
+        return next((m for m in node.state().models.rows.values() if m.track == preset), None)
 
-    wait_for("it is trained", lambda: find_model(evaluated=False))
-    limits = (f"pipeline.{name}_new_samples=1000000" for name in ("min", "max"))
-    node.command("config", "set", *limits)
-    model = wait_for("it is evaluated", lambda: find_model(evaluated=True), LEARNING_TIMEOUT_S)
+    model = wait_for("it is trained", find_model, LEARNING_TIMEOUT_S)
     assert model.provenance.architecture == (TRUNKS | LOOKAHEAD_TRUNKS)[preset]
     assert find_preset(model.provenance.architecture) == preset
+    limits = (f"pipeline.{name}_new_samples=1000000" for name in ("min", "max"))
+    node.command("config", "set", *limits)
 
-    def is_settled() -> bool:  # Otherwise another candidate could replace the new champion.
-        state = node.state()
-        return not state.models.with_verdict(CONFIG, None) and not state.work.live(
-            CONFIG, "training"
-        )
-
-    wait_for("every candidate has a verdict", is_settled, LEARNING_TIMEOUT_S)
+    # A promotion test between architectures searches deeply, which takes half an hour on one core.
     node.command("promote", CONFIG, model.sha256)
-    wait_for("it plays", lambda: model.sha256 in list_sources(node.state()), LEARNING_TIMEOUT_S)
+    match = ("--kind", "evaluation", "--model", model.sha256, "--against", "random-1")
+    node.command("work", "add", CONFIG, *match)
+    wait_for(
+        "it is evaluated",
+        lambda: node.state().models.rows[model.sha256].matches,
+        LEARNING_TIMEOUT_S,
+    )
+
+    def promote_until_it_plays() -> bool:
+        state = node.state()
+        if state.configs.rows[CONFIG].champion != model.sha256:  # A candidate may replace it.
+            node.command("promote", CONFIG, model.sha256)
+            return False
+        track = {each.sha256 for each in state.models.rows.values() if each.track == preset}
+        return bool(track & list_sources(state))
+
+    wait_for("it plays", promote_until_it_plays, LEARNING_TIMEOUT_S)
     assert not [item for item in node.state().work.rows.values() if item.state == "failed"]
