@@ -166,7 +166,9 @@ def test_mutated_state_is_rejected_or_round_trips(data: st.DataObject) -> None:
     try:
         t, s = parse_state(damaged)
     except EngineError as error:
-        assert str(error).startswith(("Invalid state", "Too many rings"))
+        assert str(error).startswith(
+            ("Invalid state", "Too many rings", "The position needs a newer version")
+        )
     else:
         assert format_state(t, s) == damaged
 
