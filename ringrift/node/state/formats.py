@@ -184,7 +184,7 @@ BUILTIN_OPPONENT = 17
 NEWEST = 17
 """The newest format that this version supports."""
 
-RELEASED = (1, 9, 14, 15, 16)
+RELEASED = (1, 9, 14, 15, 16, 17)
 """The newest format of each release. A cluster uses the others only during an upgrade."""
 
 UPGRADE_SOURCES = tuple(number for number in RELEASED if number < NEWEST)
