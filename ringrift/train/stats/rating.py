@@ -25,8 +25,8 @@ from ringrift.train.stats.scores import NORMAL_95, Histogram, Score, effective_g
 
 ELO_PER_NAT = 400 / math.log(10)
 _MAX_NEWTON_STEPS = 100
-_TOLERANCE = 1e-9
-_DAMPING = 1e-4
+_TOLERANCE = 1e-4
+"""The length of the last Newton step, in standard errors."""
 
 Vector = NDArray[np.float64]
 
@@ -199,12 +199,17 @@ class _Likelihood:
         return float(np.sum(self.wins * edge - self.games * np.logaddexp(0.0, edge)))
 
     def derivatives(self, strength: Vector) -> tuple[Vector, Vector]:
-        """Return the gradient for each player and the Fisher information of each pairing."""
+        """Return the gradient for each player and the damped information of each pairing."""
         edge = strength[self.a] - strength[self.b] - self.handicap
         expected = np.exp(-np.logaddexp(0.0, -edge))
         surplus = self.wins - self.games * expected
         gradient = self.sum_by_player(self.a, surplus) - self.sum_by_player(self.b, surplus)
-        return gradient, self.games * expected * (1 - expected)
+        # A pairing that is far from its result has almost no information, so it would demand a huge
+        # step, and halving that step would stall all other players. The floor limits its step to
+        # about its edge. It vanishes with the gradient, which leaves the Fisher information.
+        pull = np.minimum(np.abs(surplus), np.max(np.abs(gradient[1:])))
+        floor = pull / (1 + np.abs(edge))
+        return gradient, np.maximum(self.games * expected * (1 - expected), floor)
 
     def sum_by_player(self, players: NDArray[np.intp], values: Vector) -> Vector:
         return np.bincount(players, values, self.players).astype(np.float64)
@@ -345,18 +350,18 @@ def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector, _Cova
     """
     newton = _NewtonSolver.from_likelihood(likelihood)
     strength = np.zeros(likelihood.players)
-    value = likelihood.value(strength)
-    step = newton.step(strength)
-    taken = 0
-    while float(np.max(np.abs(step))) >= _TOLERANCE:
-        assert taken < _MAX_NEWTON_STEPS, "ratings did not converge"
-        taken += 1
+    for _ in range(_MAX_NEWTON_STEPS):
+        step, length = newton.step(strength)
+        value = likelihood.value(strength)
         min_value = value - 1e-12 * (1 + abs(value))
         while likelihood.value(strength + step) < min_value:
             step = step / 2
         strength = strength + step
-        value = likelihood.value(strength)
-        step = newton.step(strength)
+        # A limit in nats can be out of reach: rounding keeps moving a barely determined rating.
+        if length < _TOLERANCE:
+            break
+    else:
+        raise AssertionError("ratings did not converge")
     variances, factors = newton.compute_errors(strength)
     return strength, np.sqrt(variances), factors
 
@@ -428,8 +433,8 @@ class _NewtonSolver:
             likelihood, hubs, place, is_link, link_leaf, link_hub, _pair_equal_values(link_leaf)
         )
 
-    def step(self, strength: Vector) -> Vector:
-        """Return the Newton step, which is 0 for the anchor."""
+    def step(self, strength: Vector) -> tuple[Vector, float]:
+        """Return the Newton step (0 for the anchor), and its length in standard errors."""
         system = self._eliminate_leaves(strength)
         pull = system.spread * system.gradient[self.link_leaf]
         reduced = system.gradient[self.hubs] + np.bincount(self.link_hub, pull, len(self.hubs))
@@ -439,7 +444,7 @@ class _NewtonSolver:
         step = system.gradient / system.own
         step += self.likelihood.sum_by_player(self.link_leaf, following)
         step[self.hubs] = hub_step
-        return step
+        return step, math.sqrt(abs(system.gradient @ step))
 
     def compute_errors(self, strength: Vector) -> tuple[Vector, _Covariance]:
         """Return each strength's variance, which is 0 for the anchor, and their covariance."""
@@ -464,9 +469,6 @@ class _NewtonSolver:
     def _eliminate_leaves(self, strength: Vector) -> _Information:
         games = self.likelihood
         gradient, weight = games.derivatives(strength)
-        # A step can move a pairing so far that its information rounds to zero, which makes the
-        # matrix singular. The damping prevents that, and vanishes with the gradient at the maximum.
-        weight = weight + _DAMPING * float(np.max(np.abs(gradient[1:])))
         own = games.sum_by_player(games.a, weight) + games.sum_by_player(games.b, weight)
         link_weight = weight[self.is_link]
         spread = link_weight / own[self.link_leaf]

@@ -128,6 +128,28 @@ def test_extreme_results_converge():
     assert all(rating.elo is not None for rating in rated.values())
 
 
+@pytest.mark.parametrize("anchor_elo", [500.0, 650.0])
+def test_short_matches_do_not_stall_a_long_ladder(anchor_elo):
+    matches = [Match(f"p{i + 1}", f"p{i}", 1, 650, 1000) for i in range(200)]
+    matches += [Match(f"p{i + 1}", "anchor", 1, 40, 40) for i in range(10, 200, 10)]
+    matches += [Match(f"new{wins}", "anchor", 1, wins, 6) for wins in range(7)]
+    rated = fit_ratings(matches, "p0", 0.0, fixed={"anchor": anchor_elo})
+    for wins in range(7):
+        lead = 400 * math.log10((wins + 0.5) / (6.5 - wins))
+        assert rated[f"new{wins}"].elo == pytest.approx(anchor_elo + lead)
+
+
+@pytest.mark.parametrize("champions", [40, 60])
+def test_barely_determined_rating_converges(champions):
+    """Every rating between the ends of the ladder explains the results almost equally well."""
+    last = f"p{champions}"
+    matches = [Match(f"p{i + 1}", f"p{i}", 1, 750, 1000) for i in range(champions)]
+    matches += [Match("between", "p0", 1, 30, 40), Match("between", last, 1, 10, 40)]
+    rated = fit_ratings(matches, "p0", 0.0)
+    assert 0 < rated["between"].elo < rated[last].elo
+    assert rated["between"].standard_error > rated[last].elo
+
+
 @pytest.mark.parametrize("seed", range(6))
 def test_solver_matches_dense_reference(seed: int):
     """The gradient is zero, and errors match the inverse of the full information matrix."""
