@@ -19,8 +19,9 @@ def test_feedback_loops_do_not_make_shares_oscillate(strategy: str) -> None:
 
 @pytest.mark.slow
 def test_demand_based_shares_reach_the_target_sooner_than_equal_shares() -> None:
+    # The gain is about three hours, and varies by six between seeds.
     equal_h, demand_h = (
-        build_learner(strategy, 1).run(max_hours=40.0)
+        sum(build_learner(strategy, seed).run(max_hours=40.0) for seed in range(16))
         for strategy in ("equal shares", "demand-based shares")
     )
     assert demand_h < equal_h
