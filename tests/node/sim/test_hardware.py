@@ -12,6 +12,9 @@ from ringrift.node.sim.pipeline.hardware.fleets import FLEETS, GB
 from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
 
+SPARE_BYTES = GB
+"""Free space above the disk floor that a node keeps with its disk budget, and loses without it."""
+
 
 def simulate(fleet="h100"):
     simulation = HardwareSimulation(seed=0, fleet=fleet, hours=1, age_days=30)
@@ -38,7 +41,7 @@ def test_match_overtakes_self_play_on_a_busy_gpu():
 @pytest.mark.usefixtures("small_disk")
 def test_h100_trains_within_its_disk():
     report = simulate()
-    assert min(report.min_free_bytes.values()) > 0
+    assert min(report.min_free_bytes.values()) > SPARE_BYTES
     assert report.cache_bytes > GB and 0 < report.longest_training_s < 1800
 
 
@@ -47,7 +50,7 @@ def test_h100_trains_within_its_disk():
 def test_disk_fills_without_a_budget(monkeypatch):
     monkeypatch.setattr(DiskBudget, "total_bytes", 10**15)
     # The node declines work at its disk floor, so it stops just short of it.
-    assert simulate().min_free_bytes["h100"] < GB / 10
+    assert simulate().min_free_bytes["h100"] < SPARE_BYTES
 
 
 def train_anywhere(monkeypatch):
