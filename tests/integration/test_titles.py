@@ -50,12 +50,15 @@ def test_cpu_champion_is_promoted_by_a_panel_and_rolled_back(network):
     cluster = Cluster(network)
     voter = cluster.voters[0]
     cluster.command("config", "set", "promotion.consensus=required")
-    gpu, *cpus = (network.add_host(name) for name in ("gpu", "cpu1", "cpu2"))
+    gpu, *cpus = (network.add_host(name) for name in ("gpu", "cpu1", "cpu2", "cpu3"))
     gpu.env |= build_environment()
     for host in (gpu, *cpus):
         host.env |= SETTINGS
         cluster.start_worker(host, "h100" if host is gpu else "cpu")
         wait_for(f"{host.name} joins", lambda host=host: cluster.member(host), TIMEOUT_S)
+    # The GPU only separates the titles. It is simulated, and too slow to finish a rating match of
+    # the large model, so a panel that included it could wait for its slot until the timeout.
+    cluster.command("drain", gpu.name, "--detach")
     small = promote(cluster, save_damaged_model(voter.home, CONFIG, 0.5))
     large = promote(cluster, save_gpu_model(voter.home))
     wait_for("both titles are held", lambda: read_holders(cluster) == (small, large), TIMEOUT_S)
