@@ -23,8 +23,8 @@ from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from tests.support.cli import ringrift as run_in_process
-from tests.support.node.process import free_offset
 from tests.support.paths import FAKE_JOB, ROOT
+from tests.support.ports import free_offset
 from tests.support.tui.terminal import run_in_terminal
 from tests.support.waiting import wait_until
 

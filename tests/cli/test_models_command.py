@@ -17,7 +17,7 @@ from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.shards import read_shard
 from ringrift.train.training.validation import load_validated_model
 from tests.support.cli import CommandResult, ringrift
-from tests.support.node.process import free_offset
+from tests.support.ports import free_offset
 from tests.support.registry import CHAMPION, GAMES, LATEST, blob_path, serving_node, stopped_node
 from tests.support.replacing import ObjectPatcher
 

@@ -29,8 +29,9 @@ from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.views import StatusView
-from tests.support.node.process import descendants, free_offset
+from tests.support.node.process import descendants
 from tests.support.paths import FAKE_JOB, ROOT
+from tests.support.ports import free_offset
 from tests.support.waiting import DEADLINE_S
 
 TUTORIAL = ROOT / "docs/tutorial.md"

@@ -40,7 +40,7 @@ from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker import answer_check
 from ringrift.wire import certificates, views
-from tests.support.node.process import free_offset
+from tests.support.ports import free_offset
 from tests.support.systemd import FakeSystemd
 
 NAMES = ("anvil", "bellows", "crucible")

@@ -1,6 +1,5 @@
 """Run a node as a real process with fake jobs."""
 
-import secrets
 import socket
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.views import StatusView
 from tests.support.paths import FAKE_JOB
+from tests.support.ports import free_offset
 from tests.support.waiting import DEADLINE_S, wait_until
 
 PROFILE = f"""
@@ -34,23 +34,6 @@ selfplay_games_per_item = 16
 games_per_shard = 4
 fit_first_rows = 320
 """
-
-
-def free_offset() -> int:
-    """Return a port offset at which all of a node's ports are free.
-
-    The ports are below the ephemeral range, so outgoing connections cannot take them first.
-    """
-    while True:
-        offset = 2_000 + secrets.randbelow(20_000)
-        with socket.socket() as first, socket.socket() as second, socket.socket() as third:
-            try:
-                first.bind(("127.0.0.1", 8770 + offset))
-                second.bind(("127.0.0.1", 8790 + offset))
-                third.bind(("127.0.0.1", 8775 + offset))
-            except OSError:
-                continue
-            return offset
 
 
 class NodeProcess:
