@@ -34,6 +34,7 @@ selfplay_games_per_item = 16
 games_per_shard = 4
 fit_first_rows = 320
 """
+LOG_TAIL_LINES = 10
 
 
 class NodeProcess:
@@ -58,11 +59,18 @@ class NodeProcess:
     @contextmanager
     def running_command(self, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
         """Start `command`, and kill it and its descendants when the context exits."""
-        with (self.profile.parent / "stderr").open("wb") as stderr:
+        log = self.profile.parent / "stderr"
+        with log.open("wb") as stderr:
             process = subprocess.Popen(command, stderr=stderr)
         processes = [psutil.Process(process.pid)]
         try:
             yield process
+        except AssertionError as error:
+            # The log is deleted with the test's directory.
+            tail = log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:]
+            state = "is running" if process.poll() is None else f"exited with {process.returncode}"
+            error.add_note("\n".join([f"The node in {self.data} {state}:", *tail]))
+            raise
         finally:
             processes += descendants(process.pid)
             for member in processes:
