@@ -30,6 +30,7 @@ from ringrift.serve.webgame.moves import MoveWriter
 from ringrift.serve.webgame.positions import WebPosition, get_config_name, read_position
 from ringrift.serve.webgame.referee import WebReferee
 from ringrift.train.tactics.walk import Allowance, TurnWalker, pack_lines
+from ringrift.train.tactics.wins import WinFinder
 
 if TYPE_CHECKING:
     from ringrift.player.model import Model
@@ -158,6 +159,7 @@ def _load_late_kernels(t: Tables) -> None:
     next_choice_for_move(t, row, moves.SKIP_PLACEMENT)
     fill_region(t, row, moves.REGION, new_scratch(t))
     TurnWalker(t).retry_wins(row, pack_lines(), Allowance(0))
+    WinFinder(t).find(row)
     set_marker(row, 0, 0)
     collapse(row, 1, 0)
     for read_field in (moves.field_a, moves.field_b, moves.field_c, moves.field_d):

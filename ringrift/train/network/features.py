@@ -155,6 +155,32 @@ def write_features(
 
 
 @kernel
+def write_placement_wins(
+    look: LookaheadScratch, planes: Floats, first: int, end: int, wins: Integers
+) -> None:
+    """Compute only the `WINS` features of placements, for the cells in `range(first, end)`.
+
+    Args:
+        look: Buffers from `new_unpruned_scratch`.
+        planes: A position in the placement phase, float32[planes, height * width].
+        first: The first cell.
+        end: The end of the range, which may exceed the number of cells.
+        wins: The result, int64[2, cells], for `PLACE_ONE` and `PLACE_TWO`.
+    """
+    t, turn = look.tables, look.turn
+    _decode_board(t, turn, planes)
+    hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
+    squares = turn.squares[first:end]
+    searched = _explore_placements(turn, squares, hand, look.gains)
+    _find_winning_placements(look, squares, searched, hand)
+    for kind in range(len(wins)):
+        for i in range(len(squares)):
+            gains = look.gains[kind, squares[i]]
+            wins[kind, first + i] = gains[turns.WINS]
+            turns.clear_gains(gains)
+
+
+@kernel
 def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats) -> None:
     """Move `look.gains` to the zeroed array `out` and merge them into `look.best`."""
     turn = look.turn
@@ -313,9 +339,9 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
         hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
         if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
             _explore_forced_eliminations(turn, gains)
-        searched = _explore_placements(turn, hand, gains)
+        searched = _explore_placements(turn, turn.squares, hand, gains)
         if turn.version > 1 and not turn.pruning.shares_captures:
-            _find_winning_placements(look, searched, hand)
+            _find_winning_placements(look, turn.squares, searched, hand)
 
 
 @kernel
@@ -329,8 +355,8 @@ def _explore_forced_eliminations(turn: Turn, gains: Integers) -> None:
 
 
 @kernel
-def _explore_placements(turn: Turn, hand: int, gains: Integers) -> int:
-    """Compute the gains of placing on each existing stack and of creating promising new stacks.
+def _explore_placements(turn: Turn, squares: Integers, hand: int, gains: Integers) -> int:
+    """Compute the gains of placing on `squares`: on each stack, and as promising new stacks.
 
     New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
     seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
@@ -349,7 +375,7 @@ def _explore_placements(turn: Turn, hand: int, gains: Integers) -> int:
                     onward = turn.onward[cell]
                     turns.clear_gains(onward)
                     turns.explore_stack(turn, cell, placed, turns.NO, turns.NO, onward, gains[LAND])
-        for cell in turn.squares:
+        for cell in squares:
             is_new = turn.heights[cell] == 0
             if not contains(taken, cell) and (is_new or kind == PLACE_ONE):
                 deep = tactical or not is_new
@@ -373,7 +399,9 @@ def _may_need_three_rings(turn: Turn) -> bool:
 
 
 @kernel
-def _find_winning_placements(look: LookaheadScratch, searched: int, hand: int) -> None:
+def _find_winning_placements(
+    look: LookaheadScratch, squares: Integers, searched: int, hand: int
+) -> None:
     """Search the new stacks of more than `searched` rings in depth, and keep those that win.
 
     Three rings have no features of their own, and share those of two.
@@ -385,7 +413,7 @@ def _find_winning_placements(look: LookaheadScratch, searched: int, hand: int) -
     is_large = len(turn.squares) > _MAX_SMALL_BOARD_CELLS
     highest = PLACE_PLANES if is_large or _may_need_three_rings(turn) else 2
     for placed in range(searched + 1, min(hand, highest) + 1):
-        for cell in turn.squares:
+        for cell in squares:
             if turn.heights[cell] > 0 or contains(taken, cell):
                 continue
             turns.clear_gains(look.trial)

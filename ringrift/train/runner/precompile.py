@@ -61,7 +61,11 @@ from ringrift.train.games.player import baseline
 from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import initial_network
 from ringrift.train.network.bitboards import is_wide
-from ringrift.train.network.features import compute_features, new_lookahead_scratch
+from ringrift.train.network.features import (
+    compute_features,
+    new_lookahead_scratch,
+    write_placement_wins,
+)
 from ringrift.train.network.flat_state import flatten_state
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork
@@ -270,8 +274,10 @@ def _compile_network(t: Tables, preset: str = "tiny") -> None:
 
 def _compile_large_lookahead(_small: Tables) -> None:
     t = tables_for(_LARGE_CONFIG)
-    planes = np.zeros((0, t.planes, t.height, t.width), dtype=np.float32)
-    compute_features(new_lookahead_scratch(_LARGE_CONFIG), planes)
+    look = new_lookahead_scratch(_LARGE_CONFIG)
+    planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
+    compute_features(look, planes[:0])
+    write_placement_wins(look, planes.reshape(t.planes, -1), 0, 0, np.zeros((2, 0), np.int64))
 
 
 def _compile_simulation_loop(t: Tables) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from ringrift.engine.by_address import pin
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.moves import KIND_MASK, PLACE, SWAP_SIDES, encode
@@ -16,7 +17,6 @@ from ringrift.engine.state import PHASE, PLACE_PLANES, RING_PLACEMENT, Moves, Ro
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
 from ringrift.train.network import features
-from ringrift.train.network.turns import GAINS, WINS
 from ringrift.train.tactics.walk import (
     MAX_DEPTH,
     NO_LIMITS,
@@ -31,6 +31,8 @@ LARGE_BOARD_MAX_POSITIONS = 20_000
 """The limits for one question. Each takes up to 0.2 s, and a typical question 3 ms."""
 _PROPOSAL_POSITIONS = 4_000
 """The cost of proposing placements, as the number of positions that usually take as long."""
+_CELLS_PER_POLL = 4
+"""Usually 2 ms of work. Proposing for a whole board with many capture chains can take seconds."""
 _CAPTURE_LIMITS = (2, 3, 4, 6, 9, MAX_DEPTH)
 """Short turns come first, so that one stack's capture chains cannot use up the allowance."""
 
@@ -60,7 +62,7 @@ class WinFinder:
         self._referee = Referee(tables)
         self._scratch = new_scratch(tables)
         self._walker = TurnWalker(tables)
-        self._lookahead = features.new_unpruned_scratch(config, tables) if is_large else None
+        self._lookahead = pin(features.new_unpruned_scratch(config, tables)) if is_large else None
         self.max_positions = LARGE_BOARD_MAX_POSITIONS if is_large else MAX_POSITIONS
 
     def find(
@@ -75,8 +77,8 @@ class WinFinder:
         starts = [move for move in offered if move != SWAP_SIDES]
         allowance = Allowance(self.max_positions, stopping)
         has_placements = row[PHASE] == RING_PLACEMENT and len(starts) > 1
-        if self._lookahead is not None and has_placements and not stopping():
-            starts = self._propose(self._lookahead, row, starts)
+        if self._lookahead is not None and has_placements:
+            starts = self._propose(self._lookahead, row, starts, stopping)
             allowance.positions -= _PROPOSAL_POSITIONS
         wins = self._walker.walk(
             row, starts, WIN, allowance, limits=limits, max_captures=_CAPTURE_LIMITS
@@ -88,15 +90,26 @@ class WinFinder:
         """Return whether a turn that won in a similar position also wins here."""
         return self._walker.retry_wins(row, lines, allowance)
 
-    def _propose(self, look: features.LookaheadScratch, row: Row, moves: list[int]) -> list[int]:
+    def _propose(
+        self,
+        look: features.LookaheadScratch,
+        row: Row,
+        moves: list[int],
+        stopping: Callable[[], bool],
+    ) -> list[int]:
         """Return the placements that the lookahead search expects to win, and all other moves."""
         t = self._tables
-        planes = np.zeros((1, t.planes, t.height, t.width), np.float32)
-        write_planes(t, row, planes[0], self._scratch)
-        wins = features.compute_features(look, planes)[0][0, :, WINS::GAINS]
+        planes = np.zeros((t.planes, t.height, t.width), np.float32)
+        write_planes(t, row, planes, self._scratch)
+        flat = planes.reshape(t.planes, -1)
+        wins = np.zeros((2, t.cells), np.int64)
+        for first in range(0, t.cells, _CELLS_PER_POLL):
+            if stopping():
+                break
+            features.write_placement_wins(look, flat, first, first + _CELLS_PER_POLL, wins)
         proposed = {
             encode(PLACE, cell, rings)
             for rings in range(1, PLACE_PLANES + 1)
-            for cell in np.flatnonzero(wins[:, min(rings - 1, features.PLACE_TWO)]).tolist()
+            for cell in np.flatnonzero(wins[min(rings - 1, features.PLACE_TWO)]).tolist()
         }
         return [move for move in moves if move in proposed or move & KIND_MASK != PLACE]

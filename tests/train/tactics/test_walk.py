@@ -1,15 +1,21 @@
 """Enumerating turns and finding wins."""
 
+from unittest.mock import Mock
+
+import numpy as np
 import pytest
 
 from ringrift import Game
+from ringrift.engine.config import Config
 from ringrift.engine.moves import SKIP_CAPTURE
 from ringrift.engine.notation import format_state
 from ringrift.train.data.replay import Referee
+from ringrift.train.network import features
+from ringrift.train.network.turns import GAINS, WINS
 from ringrift.train.tactics.walk import TURN_END, Allowance, MoveLimits, TurnWalker, pack_lines
 from ringrift.train.tactics.wins import WinFinder
 from tests.support.player import RECOVERY, play_randomly
-from tests.support.tactics import DECLINED_CAPTURE, LONG_CHAIN
+from tests.support.tactics import DECLINED_CAPTURE, EDGE_CAPTURE, LONG_CHAIN, encode
 
 
 def list_ends(game, turn):
@@ -66,3 +72,32 @@ def test_known_win_is_retried_at_a_small_cost():
     assert 0 < allowance.positions < 100
     assert not finder.retry(game.row, lines[:1], allowance)
     assert not finder.retry(Game.new(game.config).row, lines, allowance)
+
+
+@pytest.mark.extended
+def test_large_board_search_stops_between_placements(monkeypatch):
+    game = Game.from_text(EDGE_CAPTURE)
+    search = Mock(wraps=features.write_placement_wins)
+    monkeypatch.setattr(features, "write_placement_wins", search)
+    finder = WinFinder(game.tables)
+    assert not finder.find(game.row, stopping=lambda: search.called).line
+    *_, end, _ = search.call_args.args
+    assert end < game.tables.cells // 10
+    assert finder.find(game.row) == WinFinder(game.tables).find(game.row)
+
+
+@pytest.mark.extended
+def test_placements_searched_in_parts_match_the_lookahead_features():
+    config = Config.parse("square19_2p")
+    t = Game.new(config.name).tables
+    look = features.new_unpruned_scratch(config, t)
+    for state, has_win in ((EDGE_CAPTURE, True), (Game.new(config.name).state, False)):
+        planes = encode(state)
+        by_cell, _ = features.compute_features(features.new_unpruned_scratch(config, t), planes)
+        wins = np.zeros((2, t.cells), np.int64)
+        for first in range(0, t.cells, 50):
+            features.write_placement_wins(
+                look, planes.reshape(t.planes, -1), first, first + 50, wins
+            )
+        assert wins.any() == has_win
+        assert np.array_equal(wins.T, by_cell[0, :, WINS : 2 * GAINS : GAINS])
