@@ -1,5 +1,7 @@
 """Port allocation for the nodes that tests start."""
 
+import pytest
+
 from tests.support import ports
 
 
@@ -16,3 +18,9 @@ def test_offset_with_a_busy_port_is_skipped(monkeypatch):
     monkeypatch.setattr(ports, "_is_free", lambda port: port != 8775 + busy)
     offsets = ports.PortOffsets(0, 1)
     assert {offsets.allocate() for _ in ports.OFFSETS} == set(free)
+
+
+def test_allocation_fails_if_every_port_is_busy(monkeypatch):
+    monkeypatch.setattr(ports, "_is_free", lambda port: False)
+    with pytest.raises(RuntimeError):
+        ports.PortOffsets(0, 1).allocate()
