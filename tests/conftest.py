@@ -26,6 +26,7 @@ from ringrift.node.state.formats import NEWEST
 from tests.support.format_guard import FormatGuard
 from tests.support.power_loss import PowerLoss, track_power_loss
 from tests.support.replacing import ConstantPatcher, ObjectPatcher
+from tests.support.unix_sockets import close_failed_connections
 
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
@@ -61,6 +62,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(FormatGuard())
+    close_failed_connections()
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:

@@ -142,7 +142,6 @@ def test_invalid_arguments_exit_2_with_a_short_error(
     [("status",), ("events",), ("drain",), ("pause", "hex8_2p"), ("import", "a.shard")],
 )
 def test_missing_node_error_suggests_starting_one(data: Path, subcommand: tuple[str, ...]) -> None:
-    # Use a subprocess, because httpcore leaks the socket until garbage collection.
     done = subprocess.run(
         build_command(*subcommand, "--data", data),
         capture_output=True,

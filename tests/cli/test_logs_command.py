@@ -1,9 +1,7 @@
 """`ringrift logs` and `ringrift debug` work without a running node and reject invalid input."""
 
-import gc
 import json
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,15 +14,6 @@ from ringrift.node.runtime.reporting import logging_to
 from ringrift.ops import logs
 from ringrift.wire.logs import LogsView
 from tests.support.cli import ringrift
-
-# httpcore leaves the socket of a failed connect to the garbage collector.
-pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
-
-
-@pytest.fixture(autouse=True)
-def collect_sockets() -> Iterator[None]:
-    yield
-    gc.collect()
 
 
 def test_stopped_node_shows_why_it_exited(tmp_path: Path) -> None:

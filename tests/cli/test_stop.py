@@ -26,9 +26,6 @@ from tests.support.fake_node import fake_node
 from tests.support.node.process import NodeProcess
 from tests.support.processes import open_process
 
-# A failed connection to a Unix socket leaks the socket inside httpcore.
-pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-
 
 class Terminal(io.StringIO):
     def isatty(self) -> bool:

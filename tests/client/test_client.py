@@ -139,8 +139,6 @@ def test_oversized_response_is_rejected(
         client.status()
 
 
-# httpcore leaves the socket of a failed connect to the garbage collector.
-@pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
 def test_not_running_error_suggests_ringrift_up(data: Path) -> None:
     with Client(node_socket_path(data)) as client:
         with pytest.raises(NotRunningError, match="ringrift up"):

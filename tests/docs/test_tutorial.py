@@ -11,7 +11,6 @@ and the cluster must reach each state named by a `<!-- wait: NAME -->` comment.
 import os
 import re
 import select
-import socket
 import subprocess
 import sys
 import tempfile
@@ -121,9 +120,6 @@ class Shell:
     def fetch_status(self, node: str) -> StatusView | None:
         path = self.directory / node / "node.sock"
         try:
-            # Probe first: httpcore leaks its socket on a failed connect, which fails the test.
-            with socket.socket(socket.AF_UNIX) as probe:
-                probe.connect(str(path))
             with closing(Client(path)) as client:
                 return client.status()
         except (ClientError, OSError):

@@ -8,8 +8,6 @@ import threading
 import time
 from contextlib import closing, contextmanager
 
-import pytest
-
 from ringrift.client import Client, ClientError
 from ringrift.node.state import formats
 from ringrift.wire.actions import ResetCircuits
@@ -128,8 +126,6 @@ def record_writes(cluster: Cluster):
             writer.join()
 
 
-# httpcore leaves a socket to the garbage collector when it cannot connect to a stopped node.
-@pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_restart_all_keeps_the_quorum_and_fleet_reports_reach_every_node(
     record_property, directory, new
 ):

@@ -27,11 +27,7 @@ from tests.support.node.process_cluster import ringrift
 from tests.support.paths import ROOT
 from tests.support.waiting import DEADLINE_S
 
-# httpcore leaves the socket of a failed connect to the garbage collector.
-pytestmark = [
-    pytest.mark.extended,
-    pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning"),
-]
+pytestmark = pytest.mark.extended
 
 LEAKY_JOB = ROOT / "tests/support/jobs/leaky_job.py"
 COMMON_SETTINGS = """

@@ -175,7 +175,6 @@ class Server:
         return next(found, None)
 
     def is_listening(self) -> bool:
-        """Check this before connecting, because httpcore leaks a socket that fails to connect."""
         with socket.socket(socket.AF_UNIX) as probe:
             return self.data is not None and probe.connect_ex(str(self.data / "node.sock")) == 0
 

@@ -1,6 +1,5 @@
 """Run a node as a real process with fake jobs."""
 
-import socket
 import subprocess
 import sys
 import time
@@ -100,9 +99,6 @@ class NodeProcess:
 
     def status(self) -> StatusView | None:
         try:
-            # Probe first: httpcore leaks its socket on a failed connect, which fails the test.
-            with socket.socket(socket.AF_UNIX) as probe:
-                probe.connect(str(self.data / "node.sock"))
             return self.client.status()
         except (ClientError, OSError):
             return None
