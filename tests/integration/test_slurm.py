@@ -125,5 +125,7 @@ def test_pool_scales_up_and_down_through_a_preemption(network: Network, tmp_path
     assert cluster.files_missing_from_voters() == []
     assert not list(jobs.glob("*.token"))
     assert len(list(scratch.iterdir())) <= 1  # Only the killed job may leave its data behind.
-    assert "Traceback" not in "".join(path.read_text() for path in jobs.glob("*.log"))
+    for path in jobs.glob("*.log"):
+        log = path.read_text()
+        assert "Traceback" not in log, f"{path.name}:\n{log}"
     print(f"All {len(state.shards.rows)} registered shards are on the voters")
