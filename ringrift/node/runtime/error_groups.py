@@ -8,21 +8,28 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import cast
 
+import trio
+
 
 @contextmanager
 def unwrap_errors(kind: type[Exception]) -> Generator[None]:
-    """Replace an exception group that holds only errors of type `kind` with its first error."""
+    """Replace an exception group that holds only errors of type `kind` with its first error.
+
+    If such errors coincide with a cancellation, only the cancellation propagates. For example, a
+    link may break while this node stops, because its peer is stopping too.
+    """
     try:
         yield
-    except ExceptionGroup as group:
+    except BaseExceptionGroup as group:
         errors = _flatten(group)
-        if all(isinstance(error, kind) for error in errors):
-            raise errors[0] from None
+        others = [error for error in errors if not isinstance(error, kind)]
+        if all(isinstance(error, trio.Cancelled) for error in others):
+            raise (others or errors)[0] from None
         raise
 
 
-def _flatten(error: Exception) -> list[Exception]:
-    if not isinstance(error, ExceptionGroup):
+def _flatten(error: BaseException) -> list[BaseException]:
+    if not isinstance(error, BaseExceptionGroup):
         return [error]
-    members = cast("ExceptionGroup[Exception]", error).exceptions
+    members = cast("BaseExceptionGroup[BaseException]", error).exceptions
     return [leaf for member in members for leaf in _flatten(member)]
