@@ -446,10 +446,10 @@ class CertificateRenewer:
     async def _check_rejection(self) -> str:
         """Return why the cluster rejects this node, according to the state or a peer."""
         state = self.state()
-        rejection = (
-            check_membership(state, self.holder.credentials.subject) if state.index else None
-        )
-        if rejection is not None:
+        subject = self.holder.credentials.subject
+        # Peers accept a new node before it has replayed its own admission.
+        is_replaying = subject.node not in state.members.rows and self.holder.connected_peers()
+        if state.index and not is_replaying and (rejection := check_membership(state, subject)):
             return rejection
         if self._has_expired():  # No other route responds to this node.
             refusal = self._refusal

@@ -421,6 +421,17 @@ async def test_isolated_node_does_not_consider_itself_rejected(tmp_path, autojum
     assert record.problem.kind == kinds.NODE_REJECTED.code
 
 
+async def test_node_that_has_not_replayed_its_admission_is_not_rejected(
+    tmp_path, autojump_clock, nursery
+):
+    harness = RenewalHarness(tmp_path, signs=False)
+    harness.renewal.state = lambda: Ledger.bootstrap().state
+    record = start_renewer(harness, nursery)
+    await trio.sleep(5)
+    assert record.runs > 1
+    assert record.problem is None
+
+
 async def test_voter_with_a_wrong_clock_never_signs_for_itself(tmp_path, autojump_clock, nursery):
     harness = RenewalHarness(tmp_path, signs=True)
     harness.day = 3
