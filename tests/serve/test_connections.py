@@ -22,6 +22,7 @@ class Server:
     """A move server with one worker, which answers once `released` is set."""
 
     def __init__(self, limits):
+        self.started = trio.Event()
         self.released = trio.Event()
         self.pool = WorkerPool(1, limits, self.open_worker)
         self.pool.is_loaded = True
@@ -35,8 +36,12 @@ class Server:
         yield self
 
     async def run(self, task):
+        self.started.set()
         await self.released.wait()
         return Reply(200, b"%d" % len(task.body))
+
+    def interrupt_evaluation(self):
+        """Ignore the interruption, so that the test decides when each request ends."""
 
     async def wait_for_exit(self):
         await trio.sleep_forever()
@@ -96,7 +101,8 @@ async def test_connection_that_is_dropped_at_the_limit_is_counted():
             await stream.aclose()
 
 
-async def test_moves_wait_for_buffer_space_and_evaluations_do_not():
+@pytest.mark.parametrize("first", ["/move", "/ai/evaluate_position"])
+async def test_moves_wait_for_buffer_space_and_evaluations_do_not(first):
     limits = replace(LIMITS, max_buffered_bytes=4_000_000)
     body = bytes(1_400_000)
     async with start_server(limits) as (server, client):
@@ -105,8 +111,12 @@ async def test_moves_wait_for_buffer_space_and_evaluations_do_not():
         async def post(path):
             responses.append(await client.post(path, content=body))
 
+        others = ["/move"] * 4 + ["/ai/evaluate_position"] * 2
+        others.remove(first)
         async with trio.open_nursery() as nursery:
-            for path in ("/move",) * 4 + ("/ai/evaluate_position",) * 2:
+            nursery.start_soon(post, first)
+            await server.started.wait()
+            for path in others:
                 nursery.start_soon(post, path)
             await wait_until(lambda: responses and server.pool.waiting == 2)
             assert [response.status_code for response in responses] == [429]
