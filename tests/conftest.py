@@ -65,9 +65,13 @@ def pytest_configure(config: pytest.Config) -> None:
     close_failed_connections()
 
 
+def _is_quick_run(config: pytest.Config) -> bool:
+    return "not extended" in config.option.markexpr
+
+
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     # Quick tests keep a core busy, while many others wait for the processes that they started.
-    workers_per_core = 1 if "not extended" in config.option.markexpr else 2
+    workers_per_core = 1 if _is_quick_run(config) else 2
     return workers_per_core * detect_usable_cores()
 
 
@@ -122,21 +126,23 @@ def _rank(item: pytest.Item) -> tuple[bool, bool, Path]:
 
 
 @cache
-def _compile_kernels_once() -> None:
+def _compile_kernels_once(is_quick: bool) -> None:
     from ringrift.train.base.context import JobContext
     from ringrift.train.runner.precompile import ALL, ON_DEMAND, compile_kernels
 
+    # The other on-demand groups take half a minute, so the tests that use them are `extended`.
+    on_demand = ("gradients",) if is_quick else ON_DEMAND
     compile_kernels(
         JobContext(time.monotonic, lambda line: None, lambda: False),
         time.sleep,
-        (*ALL, *ON_DEMAND),
+        (*ALL, *on_demand),
     )
     gc.freeze()  # Compiling undoes the freeze of `pytest_collection`.
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if _needs_kernels(item):
-        _compile_kernels_once()
+        _compile_kernels_once(_is_quick_run(item.config))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -51,6 +51,7 @@ def test_verify_accepts_valid_games_and_vectors(
     assert "52 vectors passed, 27 rejected as illegal, 13 skipped as unusable" in out
 
 
+@pytest.mark.extended
 def test_verify_reports_differences(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     game = _short_game()
     game["result"]["winner"] = 4

@@ -5,6 +5,7 @@ from ringrift import Game
 from ringrift.engine.kernels.board import flood_fill, is_plainly_connected
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("board", ["square8", "hex8", "square19", "hexagonal"])
 def test_quick_connectivity_test_never_accepts_a_divided_area(board):
     tables = Game.new(f"{board}_2p").tables

@@ -29,6 +29,7 @@ def test_positions_stay_consistent_in_random_games(config: Config) -> None:
     assert seen["equal"] > 20
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
 def test_finished_game_ranks_every_seat(config: Config) -> None:
     t = tables_for(config)
@@ -60,6 +61,7 @@ def test_advance_plays_exactly_the_forced_moves() -> None:
     assert folded > 0
 
 
+@pytest.mark.extended
 def test_advance_stops_when_its_log_is_full() -> None:
     t = tables_for(Config.parse("square8_2p"))
     scratch = new_scratch(t)

@@ -85,6 +85,7 @@ def test_multiplayer_probabilities_are_wins_in_seat_order():
     assert analysis.win_probabilities == pytest.approx((0.1, 0.7, 0.2), abs=1e-5)
 
 
+@pytest.mark.extended
 def test_multiplayer_probabilities_agree_with_the_search_values():
     model = get_model("hex8_3p")  # Its rank head is uniform, and no game ends within the search.
     best = model.analyze(model.new_game(), simulations=32).moves[0]

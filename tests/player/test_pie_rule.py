@@ -73,6 +73,7 @@ def test_seat_1_chooses_the_strongest_first_turn_without_the_pie_rule():
     assert analysis.moves[0].win_probability == max(values.evaluated)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("simulations", "turns"), [(1, 16), (8192, MAX_TURNS)])
 def test_first_turn_on_a_large_board_has_a_bounded_cost(simulations, turns):
     values = HashValues(0, 1)

@@ -46,6 +46,7 @@ def test_results_equal_those_of_the_batched_search(config, simulations, can_grow
     assert compiled == batched
 
 
+@pytest.mark.extended
 def test_loop_stops_when_its_deadline_passes():
     options = SearchOptions(512, deadline=Deadline(3, itertools.count().__next__))
     assert search("hex8_2p", options)[1] == 1 + 2 * EVALUATIONS_PER_POLL

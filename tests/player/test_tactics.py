@@ -40,6 +40,7 @@ def test_level_7_takes_a_win_and_reports_it(name):
     assert play_turn(game, LEVELS[7]).result.winner == game.seat
 
 
+@pytest.mark.extended
 def test_level_6_has_no_tactics(monkeypatch):
     game = Game.from_text(tactics.THREE_RINGS)
     model = get_builtin(game.config)
@@ -47,16 +48,19 @@ def test_level_6_has_no_tactics(monkeypatch):
     model.analyze(game, level=6, seed=1)
 
 
+@pytest.mark.extended
 def test_winning_move_must_be_among_the_given_moves():
     game = Game.from_text(tactics.THREE_RINGS)
     moves = [move for move in game.legal() if move.endswith(" 1")][:3]
     assert get_builtin(game.config).best_move(game, level=7, seed=1, moves=moves) in moves
 
 
+@pytest.mark.extended
 def test_level_7_prevents_a_win():
     assert not can_win(play_turn(Game.from_text(tactics.AVOIDABLE_LOSS), LEVELS[7]))
 
 
+@pytest.mark.extended
 def test_search_that_runs_out_of_time_leaves_some_to_prevent_a_win(monkeypatch):
     steps = []
     advance = PositionSearch._advance
@@ -75,6 +79,7 @@ def test_forced_loss_is_reported_only_if_it_is_proven(monkeypatch):
     assert model.analyze(game, simulations=28).win_probabilities[0] > 0
 
 
+@pytest.mark.extended
 def test_beginner_levels_pass_over_early_wins():
     def count_early_wins(level):
         wins = 0
@@ -92,6 +97,7 @@ def test_beginner_levels_pass_over_early_wins():
     assert count_early_wins(replace(LEVELS[4], avoids_early_wins=False)) >= 3
 
 
+@pytest.mark.extended
 def test_beginner_levels_win_later_in_the_game():
     game = Game.from_text(tactics.TWO_CLAIMS)
     model = get_builtin(game.config)

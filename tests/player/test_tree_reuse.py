@@ -33,6 +33,7 @@ def test_only_requested_reuse_changes_the_result(config):
     assert model.analyze(game, simulations=16) == fresh
 
 
+@pytest.mark.extended
 def test_position_of_the_web_game_is_found_without_its_round_tracker():
     game = play_turns(load_model("builtin"), 7)
     other_mover = game.row
@@ -45,6 +46,7 @@ def test_position_of_the_web_game_is_found_without_its_round_tracker():
     assert find_equivalent_row(game.tables, rows[:1], rebuilt) is rebuilt
 
 
+@pytest.mark.extended
 def test_tree_does_not_override_a_known_round_tracker():
     game = play_turns(load_model("builtin"), 7)
     known = game.row

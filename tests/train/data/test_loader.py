@@ -134,6 +134,7 @@ def test_validation_games_are_never_drawn(shards, tmp_path, weighting):
     assert drawn.max() == window.validation_samples[0] - 1
 
 
+@pytest.mark.extended
 def test_prefetched_batches_equal_batches_built_on_request(shards, tmp_path, monkeypatch):
     monkeypatch.setattr(loader, "CHUNK_SAMPLES", 48)
     window = open_shards(tmp_path, shards)

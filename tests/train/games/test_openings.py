@@ -61,6 +61,7 @@ def test_opening_does_not_depend_on_requested_count():
     assert parts == whole
 
 
+@pytest.mark.extended
 def test_symmetric_positions_share_a_key():
     t = tables("square8_2p")
     symmetries, spare = symmetries_for(Config("square8", 2)), new_state(t)

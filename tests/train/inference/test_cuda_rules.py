@@ -51,6 +51,7 @@ def test_graph_keeps_its_workspace_when_the_stream_pool_wraps_around():
             torch.cuda.Stream()  # With an even stride, a warm-up could miss the capture stream.
 
 
+@pytest.mark.extended
 def test_rising_batch_sizes_reserve_only_the_memory_of_the_largest():
     with simulate_cuda() as device:
         forward = cuda.GraphedForward(multiply)

@@ -49,6 +49,7 @@ def test_outputs_match_original_network(
     np.testing.assert_allclose(values, utilities(outputs).numpy(), atol=error)
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not can_pack(), reason="packed operators are unavailable")
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize("changes", [{}, ALL_LAYER_TYPES], ids=["plain", "rich"])

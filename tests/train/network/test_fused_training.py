@@ -138,6 +138,7 @@ def test_each_batch_norm_follows_its_own_mode():
     assert fused.network.trunk.blocks[0].second.norm.num_batches_tracked == 1
 
 
+@pytest.mark.extended
 def test_micro_batches_accumulate_even_without_policy_targets():
     network = build_network("square8_2p", **SCOUT, **HEADS)
     fused, plain = create_learners(network)

@@ -45,6 +45,7 @@ def test_finite_weights_with_unusable_outputs_are_rejected(tmp_path, value, suff
         inspect_file(model_filled_with(value, suffix, tmp_path))
 
 
+@pytest.mark.extended
 def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("ringrift.train.base.process.limit_cpu_usage", lambda threads: None)
     bad = model_filled_with(1e30, "weight", tmp_path)

@@ -116,6 +116,7 @@ def test_result_does_not_depend_on_earlier_searches(config):
     assert reused.evaluations < fresh_evaluations
 
 
+@pytest.mark.extended
 def test_batches_and_threads_give_the_results_of_single_searches():
     tables, _ = random_position("square8_3p", 0, 0)
     states = [random_position("square8_3p", seed, 5)[1] for seed in range(6)]

@@ -40,6 +40,7 @@ def search_position(
     return run_search(search, 0, state, budget, seed_rng(seed) if noisy else None)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("players", [2, 3, 4])
 def test_relative_values_map_to_absolute_seats(players):
     relative = np.arange(players, dtype=np.float32)
@@ -68,6 +69,7 @@ def test_search_matches_the_reference_implementation(config, seed, turns, c_scal
     assert np.allclose(found.raw_value, root.own)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", [FlipsSigns, CountsSeatsBackwards])
 def test_reference_comparison_detects_seat_bugs(bug):
     """A reference search with a planted bug must disagree with the real search."""

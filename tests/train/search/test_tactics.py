@@ -179,6 +179,7 @@ def test_negating_values_by_depth_is_detected(kind: str):
     assert solve_rate(kind, UniformEvaluator, SignByDepth) < REQUIRED[kind]
 
 
+@pytest.mark.extended
 def test_values_for_the_wrong_seat_are_detected():
     """Use reply cases, because wins within the turn are found regardless of the values."""
     assert solve_rate("reply", WrongSeat) < REQUIRED["reply"]

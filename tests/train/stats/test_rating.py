@@ -20,6 +20,7 @@ def test_two_player_rating_matches_closed_form():
     assert rated["a"].games == 40
 
 
+@pytest.mark.extended
 def test_ratings_scale_to_five_thousand_models():
     # A dense covariance matrix would take minutes and gigabytes.
     alone = fit_ratings([Match("a", "anchor", 1, 30, 40)], "anchor")["a"]

@@ -190,6 +190,7 @@ def test_candidates_equal_to_champion_are_rarely_accepted(seats: int, model: dic
     assert outcome.accepted <= 0.05
 
 
+@pytest.mark.extended
 def test_error_rate_holds_for_adversarial_distributions():
     rng = np.random.default_rng(3)
     for seats in (2, 3, 4):

@@ -143,6 +143,7 @@ def test_losses_decrease_across_jobs(job: MakeJob):
     assert reports[-1].figures["reuse"] == first.reuse == 4
 
 
+@pytest.mark.extended
 def test_candidate_records_parent_and_run_id(job: MakeJob, small_parent: Weights):
     done = run(job())
     info, network = load_weights(Path(done.path), HEX8, done.sha256)
@@ -471,6 +472,7 @@ def test_shards_are_exported_in_parallel(
     assert reports[0].unit == SHARDS_UNIT
 
 
+@pytest.mark.extended
 def test_model_that_diverges_in_the_last_step_is_not_published(job: MakeJob) -> None:
     spec = job(new_rows=64, max_reuse=1.0, learning_rate=1e12)
     with pytest.raises(TrainingError, match="not published"):
