@@ -10,6 +10,7 @@ import msgspec
 
 from ringrift.doctor.check import Finding, failed, format_list, ok, unknown, warning
 from ringrift.doctor.context import Context
+from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.conflicts import Conflict, find_conflicts
 from ringrift.node.runtime.profile import list_builtin_profiles, read_setting_origins
 from ringrift.node.runtime.settings import Settings, SettingsError
@@ -26,11 +27,19 @@ def check_profile(context: Context) -> Finding:
     except SettingsError as error:
         fix = "correct the setting; see docs/reference/settings.md"
         return failed(context.profile, cause=str(error), fix=fix)
-    configs = ", ".join(settings.pipeline.configs)
-    value = f"{context.profile}: {f'trains {configs}' if settings.worker.kinds else 'runs no jobs'}"
+    value = f"{context.profile}: {_describe_work(settings)}"
     if ignored := list_variable_warnings(os.environ):
         return warning(value, cause=" ".join(ignored), fix="unset or rename the variable")
     return ok(value)
+
+
+def _describe_work(settings: Settings) -> str:
+    if not settings.worker.kinds:
+        return "runs no jobs"
+    # An existing cluster keeps its configurations, whatever this machine's profile says.
+    if settings.pipeline.initial_configs == "all":
+        return f"a new cluster trains all {len(CONFIGS)} configurations"
+    return f"a new cluster trains {', '.join(settings.pipeline.configs)}"
 
 
 def check_conflicts(context: Context) -> Finding:

@@ -75,6 +75,23 @@ def test_released_json_names_and_fields_remain(site: Site) -> None:
     assert all({"state", "value", "cause", "fix", "seconds"} <= each.keys() for each in results)
 
 
+@pytest.mark.parametrize(
+    ("profile", "configs", "expected"),
+    [
+        ("laptop", None, "hex8_2p"),
+        ("cpu", None, "all 12"),
+        ("cpu", "square8_3p", "square8_3p"),
+    ],
+)
+def test_profile_check_reports_the_configurations_of_a_new_cluster(
+    site: Site, monkeypatch: pytest.MonkeyPatch, profile: str, configs: str | None, expected: str
+) -> None:
+    monkeypatch.setenv("RINGRIFT_WORKER_KINDS", "selfplay")
+    if configs:
+        monkeypatch.setenv("RINGRIFT_PIPELINE_CONFIGS", configs)
+    assert expected in run_json("profile", "--profile", profile)["profile"]["value"]
+
+
 def test_only_failures_change_the_exit_code(site: Site) -> None:
     site.set_free_memory(3)
     assert list(run_json("memory", *site.options)) == ["memory"]
