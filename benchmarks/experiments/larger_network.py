@@ -43,7 +43,7 @@ def train(preset: Preset, shards: Sequence[Weights], samples: int, out: Path) ->
     """Train a preset on `samples` draws, and return its last job's result."""
     settings = PipelineSettings()
     directory = out / preset
-    context = TrainingContext(lambda progress: None, lambda: False)
+    context = TrainingContext(lambda progress: None, lambda: False, clock=time.process_time)
     result = None
     for number in range(JOBS):
         job = TrainingJob(
@@ -149,8 +149,9 @@ def main() -> None:
         result = train(preset, shards, int(options.reuse * samples), out)
         models[preset] = result.path
         print(
-            f"{preset}: {1e6 * result.seconds / result.rows_drawn:.0f} µs per sample, validation "
-            f"losses {result.holdout_policy_loss:.3f} and {result.holdout_value_loss:.3f}",
+            f"{preset}: {1e6 * result.seconds / result.rows_drawn:.0f} CPU µs per sample, "
+            f"validation losses {result.holdout_policy_loss:.3f} and "
+            f"{result.holdout_value_loss:.3f}",
             flush=True,
         )
         if preset != "scout":
