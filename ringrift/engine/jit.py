@@ -66,6 +66,9 @@ NOT_COMPILED = frozenset(
 # would compile a second specialization. Without JIT, this cast prevents int16 overflow.
 int64 = cast(Callable[[Any], int], np.int64)
 
+# numba checks each signed index for a negative value, which is a fifth of the work in a tight loop.
+uint64 = cast(Callable[[Any], int], np.uint64)
+
 P = ParamSpec("P")
 R = TypeVar("R")
 
@@ -261,6 +264,19 @@ class _SharedCache(cast(Any, caching).FunctionCache):
 
 def kernel(function: Callable[P, R]) -> Callable[P, R]:
     """Decorate `function` to be compiled on first call, cached on disk and run without the GIL."""
+    return _create_kernel(function, inline=False)
+
+
+def inline_kernel(function: Callable[P, R]) -> Callable[P, R]:
+    """Like `kernel`, but other kernels always inline `function`.
+
+    A call saves registers and loads array descriptors again, which can cost more than the body of
+    a function in an inner loop. Each caller compiles the body again, so use this only there.
+    """
+    return _create_kernel(function, inline=True)
+
+
+def _create_kernel(function: Callable[P, R], *, inline: bool) -> Callable[P, R]:
     by_pointer = [register_by_address(kind) for kind in function.__annotations__.values()]
     if any(by_pointer) and get_origin(function.__annotations__.get("return")) is np.ndarray:
         raise TypeError(
@@ -273,7 +289,7 @@ def kernel(function: Callable[P, R]) -> Callable[P, R]:
         dispatcher = cast(Any, numba).njit(nogil=True)(function)
         dispatcher._cache = _SharedCache(function)
         return dispatcher
-    return cast(Callable[P, R], Kernel(function, _SharedCache(function)))
+    return cast(Callable[P, R], Kernel(function, _SharedCache(function), inline=inline))
 
 
 @kernel

@@ -158,10 +158,10 @@ class _RoutineLibrary(_KernelLibrary):
     def _finalize_final_module(self) -> None:
         self._finalized = True
 
-    def build_routine(self, signature: Any, descriptor: Any) -> Routine:
+    def build_routine(self, signature: Any, descriptor: Any, inline: bool) -> Routine:
         bitcode = self._get_module_for_linking().as_bitcode()
         lines = str(self.get_function(descriptor.mangled_name)).count("\n")
-        is_large = lines > _MAX_INLINED_LINES
+        is_large = lines > _MAX_INLINED_LINES and not inline
         code = self._codegen._tm.emit_object(self._final_module) if is_large else None
         descriptor.typemap = None  # these are large, and cannot always be pickled
         descriptor.calltypes = None
@@ -182,12 +182,14 @@ class Kernel(registry.CPUDispatcher):
     Args:
         function: The Python function.
         cache: A numba function cache that also has `load_routine` and `save_routine` methods.
+        inline: Make every kernel that calls the function include its code, whatever its size.
     """
 
-    def __init__(self, function: Any, cache: Any) -> None:
+    def __init__(self, function: Any, cache: Any, *, inline: bool = False) -> None:
         options = {"nopython": True, "nogil": True, "no_cfunc_wrapper": True}
         super().__init__(function, {}, options, _EntryCompiler)  # pyright: ignore
         self._cache = cache
+        self._inline = inline
         self.routines: dict[tuple[Any, ...], Routine] = {}
 
     def get_call_template(self, args: Any, kws: Any) -> tuple[Any, Any, Any, Any]:
@@ -218,8 +220,9 @@ class Kernel(registry.CPUDispatcher):
         self.targetdescr.options.parse_as_flags(flags, self.targetoptions)
         flags.no_cpython_wrapper = True
         flags.no_compile = True
+        flags.forceinline = self._inline
         library = _RoutineLibrary(self.targetctx.codegen(), self.py_func.__qualname__)
         result = compiler.compile_extra(
             self.typingctx, self.targetctx, self.py_func, kinds, None, flags, {}, library
         )
-        return library.build_routine(result.signature, result.fndesc)
+        return library.build_routine(result.signature, result.fndesc, self._inline)
