@@ -10,7 +10,7 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.jit import int64, kernel, uint64
 from ringrift.train.search.tree import ROOT, Forest, SearchScratch
 
 # Visit offset in the value scaling (Danihelka et al. 2022, section 5).
@@ -21,6 +21,9 @@ _PROVEN_SCORE = 1e6
 
 _MIN_PRIOR = 1e-30
 
+# `exp` is 0 below this, but takes several times as long to report the underflow.
+_MIN_EXPONENT = -746.0
+
 
 @kernel
 def edge_visits(f: Forest, g: int, edge: int) -> int:
@@ -30,27 +33,50 @@ def edge_visits(f: Forest, g: int, edge: int) -> int:
 
 
 @kernel
+def _find_expanded_edge(f: Forest, g: int, edge: int, end: int) -> int:
+    """Return the first edge in [edge, end) that has a child, or else `end`.
+
+    A placement has up to 1,400 edges, of which a search expands a few.
+    """
+    children = f.child[g]
+    while edge < end and children[uint64(edge)] < 0:
+        edge += 1
+    return edge
+
+
+@kernel
 def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
     """Return the value estimate that `seat` assigns to the unvisited edges of `node`.
 
     This interpolates, by visit count, between the node's own evaluation and the prior-weighted mean
     of its visited edges (Danihelka et al. 2022, equation 33).
     """
+    return _summarize_visits(f, g, node, seat)[0]
+
+
+@kernel
+def _summarize_visits(f: Forest, g: int, node: int, seat: int) -> tuple[float, int]:
+    """Return `mixed_value`, and the maximum visit count of the node's edges."""
     first = int64(f.first[g, node])
+    end = first + int64(f.choices[g, node])
     visits = 0
+    max_visits = 0
     weight = 0.0
     weighted = 0.0
-    for e in range(first, first + int64(f.choices[g, node])):
+    e = _find_expanded_edge(f, g, first, end)
+    while e < end:
         n = edge_visits(f, g, e)
         if n > 0:
             p = max(float(f.prior[g, e]), _MIN_PRIOR)
             visits += n
+            max_visits = max(max_visits, n)
             weight += p
             weighted += p * f.total[g, f.child[g, e], seat] / n
+        e = _find_expanded_edge(f, g, e + 1, end)
     own = f.own[g, node, seat]
     if visits == 0:
-        return own
-    return (own + visits * weighted / weight) / (1 + visits)
+        return own, max_visits
+    return (own + visits * weighted / weight) / (1 + visits), max_visits
 
 
 @kernel
@@ -63,22 +89,21 @@ def write_scores(f: Forest, g: int, node: int, out: NDArray[np.float64]) -> None
     """
     seat = int64(f.seat[g, node])
     first = int64(f.first[g, node])
-    count = int64(f.choices[g, node])
-    max_visits = 0
-    for i in range(count):
-        max_visits = max(max_visits, edge_visits(f, g, first + i))
+    end = first + int64(f.choices[g, node])
+    value, max_visits = _summarize_visits(f, g, node, seat)
     scale = (C_VISIT + max_visits) * f.c_scale
-    unvisited = scale * mixed_value(f, g, node, seat)
-    for i in range(count):
-        e = first + i
+    logits = f.logit[g, first:end]
+    for i in range(len(logits)):
+        out[i] = logits[i] + scale * value
+    e = _find_expanded_edge(f, g, first, end) if max_visits > 0 else end
+    while e < end:
         n = edge_visits(f, g, e)
-        if n == 0:
-            out[i] = f.logit[g, e] + unvisited
-            continue
-        child = f.child[g, e]
-        out[i] = f.logit[g, e] + scale * (f.total[g, child, seat] / n)
-        if f.proof[g, child] >= 0:
-            out[i] += _PROVEN_SCORE if f.proof[g, child] == seat else -_PROVEN_SCORE
+        if n > 0:
+            child = f.child[g, e]
+            out[e - first] = f.logit[g, e] + scale * (f.total[g, child, seat] / n)
+            if f.proof[g, child] >= 0:
+                out[e - first] += _PROVEN_SCORE if f.proof[g, child] == seat else -_PROVEN_SCORE
+        e = _find_expanded_edge(f, g, e + 1, end)
 
 
 @kernel
@@ -89,7 +114,8 @@ def softmax(scores: NDArray[np.float64], n: int) -> None:
         top = max(top, scores[i])
     total = 0.0
     for i in range(n):
-        scores[i] = math.exp(scores[i] - top)
+        difference = scores[i] - top
+        scores[i] = 0.0 if difference < _MIN_EXPONENT else math.exp(difference)
         total += scores[i]
     for i in range(n):
         scores[i] /= total
@@ -107,11 +133,10 @@ def next_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
     best = -1
     best_score = -np.inf
     for e in range(int64(f.choices[g, 0])):
-        if won or edge_visits(f, g, e) == scheduled_visits:
-            score = f.noise[g, e] + w.score[e]
-            if score > best_score:
-                best = e
-                best_score = score
+        score = f.noise[g, e] + w.score[e]
+        if score > best_score and (won or edge_visits(f, g, e) == scheduled_visits):
+            best = e
+            best_score = score
     assert best >= 0
     return best
 
