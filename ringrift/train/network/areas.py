@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import kernel
+from ringrift.engine.jit import inline_kernel, kernel
 from ringrift.engine.state import Tables
 from ringrift.train.network import bitboards
 from ringrift.train.network.bitboards import (
@@ -93,10 +93,21 @@ def find_whole_slot(cells: Bitboard) -> int:
     return hash_bitboard(cells) * _WHOLE_SLOTS >> 32
 
 
-@kernel
+@inline_kernel
 def may_cut(areas: Areas, inside: Bitboard, square: int) -> bool:
     """Return False if removing `square` from `inside` certainly keeps the number of areas."""
     return areas.cuts[read_window(inside, square, areas.windows)]
+
+
+@inline_kernel
+def stays_whole(areas: Areas, before: Bitboard, after: Bitboard) -> bool:
+    """Return whether a non-empty set is one area, given a similar set `before` that is one area."""
+    while before != after:
+        square = lowest_square(before ^ after)
+        if may_cut(areas, before, square):
+            return find_first_area(areas, after) == after
+        before ^= single_like(before, square)
+    return True
 
 
 @kernel

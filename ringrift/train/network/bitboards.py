@@ -49,12 +49,18 @@ def is_wide(t: Tables) -> bool:
     return t.cells > MAX_NARROW_CELLS
 
 
+@extending.register_jitable
+def get_wide_square(row: int, column: int) -> int:
+    """Return the square of a grid position in a wide bitboard."""
+    return _ROW_BITS * (row + 1) + column + 1  # the margin keeps windows in bounds
+
+
 def list_squares(t: Tables) -> Integers:
     """Return the square of each cell."""
     if not is_wide(t):
         return np.arange(t.cells)
     rows, columns = np.divmod(t.grid.astype(np.int64), t.width)
-    return _ROW_BITS * (rows + 1) + columns + 1  # the margin keeps windows in bounds
+    return cast(Integers, get_wide_square(cast(int, rows), cast(int, columns)))
 
 
 def new_bitboards(t: Tables, *shape: int) -> Bitboards:

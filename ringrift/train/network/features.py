@@ -30,7 +30,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ringrift.engine.config import Config
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.jit import int64, kernel, uint64
 from ringrift.engine.state import (
     CAPTURE,
     CHAIN_CAPTURE,
@@ -48,11 +48,14 @@ from ringrift.train.network.bitboards import (
     Bitboard,
     contains,
     empty_like,
+    get_wide_square,
     lowest_square,
     popcount,
     remove_lowest,
+    select_by_width,
     single_like,
 )
+from ringrift.train.network.stack_search import explore_new_stacks, explore_stack
 from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
 from ringrift.train.network.vectors import Floats, Integers
 
@@ -82,7 +85,7 @@ class LookaheadScratch(NamedTuple):
     gains: Integers  # [KINDS, squares, GAINS], all 0 between positions
     best: Integers  # [GAINS]
     declined: Integers  # [GAINS]
-    trial: Integers  # [GAINS] of a placement that counts only if it wins
+    trials: Integers  # [PLACE_PLANES, GAINS] of the new stacks on one cell
 
 
 def new_lookahead_scratch(
@@ -92,8 +95,9 @@ def new_lookahead_scratch(
     tables = rules or tables_for(config)
     turn = turns.new_turn(config, tables, version)
     gains = np.zeros((KINDS, len(turn.piles), GAINS), np.int64)
-    best, declined, trial = np.zeros((3, GAINS), np.int64)
-    return LookaheadScratch(tables, turn, gains, best, declined, trial)
+    best, declined = np.zeros((2, GAINS), np.int64)
+    trials = np.zeros((PLACE_PLANES, GAINS), np.int64)
+    return LookaheadScratch(tables, turn, gains, best, declined, trials)
 
 
 def new_unpruned_scratch(config: Config, rules: Tables) -> LookaheadScratch:
@@ -171,8 +175,7 @@ def write_placement_wins(
     _decode_board(t, turn, planes)
     hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
     squares = turn.squares[first:end]
-    searched = _explore_placements(turn, squares, hand, look.gains)
-    _find_winning_placements(look, squares, searched, hand)
+    _explore_placements(look, squares, hand)
     for kind in range(len(wins)):
         for i in range(len(squares)):
             gains = look.gains[kind, squares[i]]
@@ -189,14 +192,17 @@ def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats)
     for seat in range(1, len(turn.markers)):
         other |= turns.find_enclosed_cells(turn, walls | turn.markers[seat])
     for cell in range(len(out)):
-        square = turn.squares[cell]
-        out[cell, CUT_OFF], out[cell, CUT_OFF + 1] = contains(own, square), contains(other, square)
+        square = uint64(turn.squares[cell])
         for kind in range(KINDS):
             gains = look.gains[kind, square]
             if gains[turns.POSSIBLE]:
                 merge_max(gains, look.best)
                 _write_gains(gains, current_lead, out[cell], kind * GAINS)
                 turns.clear_gains(gains)
+    if own | other:
+        for cell in range(len(out)):
+            out[cell, CUT_OFF] = contains(own, turn.squares[cell])
+            out[cell, CUT_OFF + 1] = contains(other, turn.squares[cell])
 
 
 @kernel
@@ -232,13 +238,33 @@ def _denormalize(fraction: float, scale: int) -> int:
 
 
 @kernel
+def _decode_narrow_set(t: Tables, _turn: Turn, plane: Floats, found: Bitboard) -> Bitboard:
+    for cell in range(t.cells):
+        found |= int64(plane[uint64(t.grid[cell])] > 0) << cell
+    return found
+
+
+@kernel
+def _decode_wide_set(t: Tables, turn: Turn, plane: Floats, found: Bitboard) -> Bitboard:
+    width = t.width
+    for row in range(t.height):
+        cells = plane[row * width : (row + 1) * width]
+        members = int64(0)
+        for column in range(width):
+            members |= int64(cells[column] > 0) << column
+        while members:
+            found |= single_like(found, get_wide_square(row, lowest_square(members)))
+            members = remove_lowest(members)
+    return found & turn.board[0]
+
+
+_add_positive_cells = select_by_width(_decode_narrow_set, _decode_wide_set)
+
+
+@kernel
 def _decode_set(t: Tables, turn: Turn, plane: Floats) -> Bitboard:
     """Return the bitboard of the cells that are positive in a plane."""
-    found = empty_like(turn.board[0])
-    for cell in range(t.cells):
-        if plane[t.grid[cell]] > 0:
-            found |= single_like(found, turn.squares[cell])
-    return found
+    return _add_positive_cells(t, turn, plane, empty_like(turn.board[0]))
 
 
 @kernel
@@ -330,18 +356,14 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
     movers = held & must if must else held
     while movers:
         cell, movers = lowest_square(movers), remove_lowest(movers)
-        turns.explore_stack(
-            turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND]
-        )
+        explore_stack(turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND])
         if can_place:
             merge_max(gains[LEAVE, cell], look.declined)
     if can_place:
         hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
         if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
             _explore_forced_eliminations(turn, gains)
-        searched = _explore_placements(turn, turn.squares, hand, gains)
-        if turn.version > 1 and not turn.pruning.shares_captures:
-            _find_winning_placements(look, turn.squares, searched, hand)
+        _explore_placements(look, turn.squares, hand)
 
 
 @kernel
@@ -352,37 +374,6 @@ def _explore_forced_eliminations(turn: Turn, gains: Integers) -> None:
         cell, stacks = lowest_square(stacks), remove_lowest(stacks)
         cap = turns.largest_cap(turn, START, single_like(stacks, cell))
         turns.record_elimination(turn, gains[LEAVE, cell], cap)
-
-
-@kernel
-def _explore_placements(turn: Turn, squares: Integers, hand: int, gains: Integers) -> int:
-    """Compute the gains of placing on `squares`: on each stack, and as promising new stacks.
-
-    New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
-    seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
-    opponent has at most one. Return the height up to which they were.
-    """
-    start = turn.boards[START]
-    tactical = not start[HELD]
-    for seat in range(1, len(turn.markers)):
-        tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
-    taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
-    for kind in range(min(hand, 2 if tactical else 1)):
-        placed = kind + 1
-        if tactical and turn.pruning.shares_captures:
-            for cell in turn.squares:
-                if turn.weakest[cell] <= placed and not contains(taken, cell):
-                    onward = turn.onward[cell]
-                    turns.clear_gains(onward)
-                    turns.explore_stack(turn, cell, placed, turns.NO, turns.NO, onward, gains[LAND])
-        for cell in squares:
-            is_new = turn.heights[cell] == 0
-            if not contains(taken, cell) and (is_new or kind == PLACE_ONE):
-                deep = tactical or not is_new
-                turns.explore_stack(
-                    turn, cell, placed, turns.YES, deep, gains[kind, cell], gains[LAND]
-                )
-    return 2 if tactical else 0
 
 
 @kernel
@@ -399,26 +390,71 @@ def _may_need_three_rings(turn: Turn) -> bool:
 
 
 @kernel
-def _find_winning_placements(
-    look: LookaheadScratch, squares: Integers, searched: int, hand: int
-) -> None:
-    """Search the new stacks of more than `searched` rings in depth, and keep those that win.
+def _explore_placements(look: LookaheadScratch, squares: Integers, hand: int) -> None:
+    """Compute the gains of placing on `squares`: on each stack, and as promising new stacks.
 
-    Three rings have no features of their own, and share those of two.
+    New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
+    seat has no stack, so their gains come from a deep search only if the mover has no stack or an
+    opponent has at most one.
     """
-    turn = look.turn
+    if hand == 0:
+        return
+    turn, gains = look.turn, look.gains
     start = turn.boards[START]
+    tactical = not start[HELD]
+    for seat in range(1, len(turn.markers)):
+        tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
-    # The large boards get here only without pruning, where a win matters more than the time.
-    is_large = len(turn.squares) > _MAX_SMALL_BOARD_CELLS
-    highest = PLACE_PLANES if is_large or _may_need_three_rings(turn) else 2
-    for placed in range(searched + 1, min(hand, highest) + 1):
-        for cell in squares:
-            if turn.heights[cell] > 0 or contains(taken, cell):
-                continue
-            turns.clear_gains(look.trial)
-            turns.explore_stack(
-                turn, cell, placed, turns.YES, turns.YES, look.trial, look.gains[LAND]
+    for cell in squares:
+        deep = turn.heights[cell] > 0
+        if deep or not (tactical or contains(taken, cell)):
+            explore_stack(
+                turn, cell, int64(1), turns.YES, deep, gains[PLACE_ONE, cell], gains[LAND]
             )
-            if look.trial[turns.WINS]:
-                merge_max(look.trial, look.gains[min(placed - 1, PLACE_TWO), cell])
+    rated = min(hand, 2) if tactical else 0
+    if turn.pruning.shares_captures:
+        for placed in range(1, rated + 1):
+            _explore_pruned_stacks(look, squares, taken, placed)
+    else:
+        _explore_unpruned_stacks(look, squares, taken, rated, hand)
+
+
+@kernel
+def _explore_pruned_stacks(
+    look: LookaheadScratch, squares: Integers, taken: Bitboard, placed: int
+) -> None:
+    """Compute the gains of the new stacks of `placed` rings, which share their captures."""
+    turn, gains = look.turn, look.gains
+    for cell in turn.squares:
+        if turn.weakest[cell] <= placed and not contains(taken, cell):
+            turns.clear_gains(turn.onward[cell])
+            explore_stack(turn, cell, placed, turns.NO, turns.NO, turn.onward[cell], gains[LAND])
+    for cell in squares:
+        if turn.heights[cell] == 0 and not contains(taken, cell):
+            best = gains[placed - 1, cell]
+            explore_stack(turn, cell, placed, turns.YES, turns.YES, best, gains[LAND])
+
+
+@kernel
+def _explore_unpruned_stacks(
+    look: LookaheadScratch, squares: Integers, taken: Bitboard, rated: int, hand: int
+) -> None:
+    """Compute the gains of the new stacks of up to `rated` rings.
+
+    Version 2 also searches taller stacks, and keeps those that win. Three rings have no features of
+    their own, and share those of two.
+    """
+    turn, highest = look.turn, rated
+    if turn.version > 1:
+        # The large boards get here only where a win matters more than the time.
+        is_large = len(turn.squares) > _MAX_SMALL_BOARD_CELLS
+        highest = min(hand, PLACE_PLANES if is_large or _may_need_three_rings(turn) else 2)
+    trials = look.trials[:highest]
+    for cell in squares:
+        if highest == 0 or turn.heights[cell] > 0 or contains(taken, cell):
+            continue
+        explore_new_stacks(turn, cell, trials)
+        for index in range(highest):
+            if index < rated or trials[index, turns.WINS]:
+                merge_max(trials[index], look.gains[min(index, PLACE_TWO), cell])
+            turns.clear_gains(trials[index])
