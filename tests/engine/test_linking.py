@@ -10,13 +10,14 @@ import pytest
 pytestmark = pytest.mark.extended
 
 SCRIPT = """
+import os
 import sys
 
 import numba
 import numpy as np
 
 from ringrift.engine import linking
-from ringrift.engine.jit import kernel
+from ringrift.engine.jit import inline_kernel, kernel
 
 linking._MAX_INLINED_LINES = 20
 
@@ -24,7 +25,7 @@ linking._MAX_INLINED_LINES = 20
 def double(number):
     return 2 * number
 
-@kernel
+@(inline_kernel if os.environ.get("INLINE") else kernel)
 def total(values, start):
     for value in values:
         if value < 0:
@@ -82,6 +83,10 @@ def test_cached_entry_point_includes_the_routines_that_it_calls(tmp_path: Path) 
     for path in tmp_path.glob("cache/*/kernels/script.total-*"):
         path.unlink()
     assert run(tmp_path, "outer") == [ERROR, "1", "[]"]
+
+
+def test_large_routine_is_inlined_on_request(tmp_path: Path) -> None:
+    assert run(tmp_path, "outer", INLINE="1") == [ERROR, "0", "[False, False]"]
 
 
 def test_new_callers_link_to_cached_routines(tmp_path: Path) -> None:
