@@ -22,6 +22,7 @@ from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES, is_out_of_memory, upl
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.inference.autotune import Precision, select_backend
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
+from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import load_weights
@@ -215,6 +216,12 @@ class Evaluator:
         if not isinstance(self._backend, FusedBackend) or type(self) is not Evaluator:
             return self.evaluate(planes)
         return self._backend.evaluate(np.asarray(planes, np.float32), np.asarray(wanted, np.int64))
+
+    def _create_loop(self, slots: int) -> SimulationLoop | None:
+        """Implement `search.CompiledEvaluator`. A subclass keeps its `evaluate` override."""
+        if not isinstance(self._backend, FusedBackend) or type(self) is not Evaluator:
+            return None
+        return self._backend.create_loop(slots)
 
     @default_torch_modes()
     def start(self, given: Sequence[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:

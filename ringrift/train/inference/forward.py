@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.train.base.cuda import GraphedForward, upload
+from ringrift.train.inference.kernels.simulations import SimulationLoop, create_loop
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.fused import FusedNetwork
 from ringrift.train.network.inputs import pack_inputs
@@ -83,6 +84,10 @@ class FusedBackend:
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
         """Evaluate planes without converting them to tensors."""
         return self._network.evaluate(planes, wanted, WIN_SHARE)
+
+    def create_loop(self, slots: int) -> SimulationLoop | None:
+        """Return a compiled search loop, if it supports the network."""
+        return create_loop(self._network, slots)
 
     def on_device(self, inputs: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
         """Evaluate the concatenated inputs on the CPU."""

@@ -110,8 +110,8 @@ class _Workspace(NamedTuple):
     vectors: Floats  # [3, width] inputs and outputs of the linear layers
 
 
-class SinglePass(NamedTuple):
-    """A network with lookahead features and a 1 x 1 stem, and its buffers for one position."""
+class CompiledPass(NamedTuple):
+    """A network with lookahead features and a 1 x 1 stem, and its buffers for up to B positions."""
 
     stem: SparseStem
     layers: _Layers
@@ -120,9 +120,9 @@ class SinglePass(NamedTuple):
     by_cell: Floats
     overall: Floats
     features: Floats
-    logits: Floats  # [1, actions]
-    seats: Floats  # [1, outputs] the win probabilities, followed by any rank probabilities
-    utilities: Floats  # [1, players]
+    logits: Floats  # [B, actions]
+    seats: Floats  # [B, outputs] the win probabilities, followed by any rank probabilities
+    utilities: Floats  # [B, players]
 
 
 def is_small(network: Network) -> bool:
@@ -154,6 +154,7 @@ class FusedNetwork:
         patches = build_patches(folded.board.xy.numpy(), folded.board.hexagonal)
         self._layers = layers = pin(_convert_layers(folded, self._tile, patches.shape[1]))
         self._policy = pin(_convert_policy_head(folded, layers.stem.bias.size))
+        self._outlook = folded.outlook
         self._lookahead = None if folded.outlook is None else pin(folded.outlook.new_scratch())
         self._sparse_stem = None
         if self._lookahead is not None and a.stem == 1:
@@ -166,27 +167,28 @@ class FusedNetwork:
         # A served move evaluates one position at a time, where allocation would be a visible cost.
         self._single_features = self._allocate_features(1)
 
-    def create_single_pass(self) -> tuple[SinglePass, LookaheadScratch, Tile] | None:
-        """Return what a kernel needs to run this network, or None if the architecture is unsuited.
+    def create_pass(self, positions: int) -> tuple[CompiledPass, LookaheadScratch, Tile] | None:
+        """Return what `evaluate_pass` needs, or None if the architecture is unsuited.
 
-        The buffers are shared with this object, so only one thread may use the two.
+        The result shares only the weights with this object, so another thread may use it.
         """
-        if self._lookahead is None or self._sparse_stem is None:
+        if self._outlook is None or self._sparse_stem is None:
             return None
-        t = self._lookahead.tables
-        single = SinglePass(
-            stem=self._sparse_stem,
-            layers=self._layers,
+        lookahead, layers = self._outlook.new_scratch(), self._layers
+        t = lookahead.tables
+        compiled = CompiledPass(
+            stem=build_sparse_stem(t, self._sparse_stem.weight, layers.stem.bias),
+            layers=layers,
             policy=self._policy,
-            workspace=self._workspace,
-            by_cell=np.zeros((1, t.cells, CELL_FEATURES), np.float32),
-            overall=np.zeros((1, lookahead_size(t.players) - CELL_FEATURES), np.float32),
-            features=self._single_features,
-            logits=np.zeros((1, t.actions), np.float32),
-            seats=np.zeros((1, len(self._layers.seats.bias)), np.float32),
-            utilities=np.zeros((1, t.players), np.float32),
+            workspace=_allocate_workspace(layers, self._tile, self._workspace.patches, t.cells),
+            by_cell=np.zeros((positions, t.cells, CELL_FEATURES), np.float32),
+            overall=np.zeros((positions, lookahead_size(t.players) - CELL_FEATURES), np.float32),
+            features=self._allocate_features(positions),
+            logits=np.zeros((positions, t.actions), np.float32),
+            seats=np.zeros((positions, len(layers.seats.bias)), np.float32),
+            utilities=np.zeros((positions, t.players), np.float32),
         )
-        return pin(single), self._lookahead, self._tile
+        return pin(compiled), pin(lookahead), self._tile
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Run inference. The outputs match the PyTorch network up to rounding.
@@ -252,21 +254,23 @@ class FusedNetwork:
 
 
 @kernel
-def evaluate_single(
-    p: SinglePass,
+def evaluate_pass(
+    p: CompiledPass,
     look: LookaheadScratch,
     tile: Tile,
     planes: Floats,
     wanted: Integers,
     win_share: float,
 ) -> None:
-    """Like `FusedNetwork.evaluate_with_wins` for `planes` [1, P, grid], with the results in `p`."""
-    p.by_cell.fill(0)
-    write_features(look, planes, p.by_cell, p.overall)
-    apply_sparse_stem(p.stem, tile, planes, p.by_cell, p.overall, p.features, _RELU)
-    _forward(p.layers, tile, p.workspace, p.features, p.seats)
-    _compute_logits(p.policy, tile, p.features, wanted, p.logits)
-    _write_utilities(p.seats, win_share, p.utilities)
+    """Like `FusedNetwork.evaluate_with_wins` for `planes` [B, P, grid], with the results in `p`."""
+    count = len(planes)
+    by_cell, x = p.by_cell[:count], p.features[:count]
+    by_cell.fill(0)
+    write_features(look, planes, by_cell, p.overall)
+    apply_sparse_stem(p.stem, tile, planes, by_cell, p.overall, x, _RELU)
+    _forward(p.layers, tile, p.workspace, x, p.seats)
+    _compute_logits(p.policy, tile, x, wanted, p.logits)
+    _write_utilities(p.seats, win_share, p.utilities[:count])
 
 
 @kernel

@@ -58,7 +58,7 @@ from ringrift.train.data.shards import GameRecord, ShardHeader
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
-from ringrift.train.inference.kernels.simulations import SimulationLoop
+from ringrift.train.inference.kernels.simulations import create_loop
 from ringrift.train.network import initial_network
 from ringrift.train.network.bitboards import is_wide
 from ringrift.train.network.features import (
@@ -278,14 +278,14 @@ def _compile_large_lookahead(_small: Tables) -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     compute_features(look, planes[:0])
     write_placement_wins(look, planes.reshape(t.planes, -1), 0, 0, np.zeros((2, 0), np.int64))
+    _compile_simulation_loop(t, _LARGE_CONFIG)
 
 
-def _compile_simulation_loop(t: Tables) -> None:
+def _compile_simulation_loop(t: Tables, config: Config = _CONFIG) -> None:
     search = _SearchArguments(t)
-    network = FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, "scout")))
-    single_pass = network.create_single_pass()
-    assert single_pass is not None
-    loop = SimulationLoop(*single_pass)
+    network = FusedNetwork(fold_batch_norm(initial_network(config, 0, "scout")))
+    loop = create_loop(network, slots=1)
+    assert loop is not None
     loop.run(search.forest, build_leaf_symmetries(t, symmetric=False), search.work, 0)
 
 
@@ -416,13 +416,14 @@ _PARTS = {
     "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
     "gradients": _KernelGroup(_compile_gradients, ("outlook",)),
     "simulations": _KernelGroup(_compile_simulation_loop, ("games", "outlook")),
-    "large": _KernelGroup(_compile_large_lookahead),
+    "large": _KernelGroup(_compile_large_lookahead, ("simulations",)),
 }
-ON_DEMAND = ("gradients", "simulations", "large")
-"""Groups for training, single games and the large boards, which load only where they are needed."""
+ON_DEMAND = ("gradients", "large")
+"""Groups for training and the large boards, which load only where they are needed."""
 ALL = tuple(part for part in _PARTS if part not in ON_DEMAND)
 MATCHES = tuple(part for part in ALL if part != "rows")
-SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
+_LOOKAHEAD = ("outlook", "simulations")
+SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", *_LOOKAHEAD))
 """The kernel groups needed for the first self-play games."""
 _TRAINING = (*SELFPLAY, "outlook", "gradients", "rows")
 
@@ -433,13 +434,13 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
             uses_lookahead = weights is not None and has_lookahead(Path(weights.path))
-            return (*SELFPLAY, "outlook", *large) if uses_lookahead else SELFPLAY
+            return (*SELFPLAY, *_LOOKAHEAD, *large) if uses_lookahead else SELFPLAY
         case SelfplayJob():
             return MATCHES
         case EvaluationJob():
             return (*MATCHES, *large)
         case TrainingJob():
-            return (*_TRAINING, *large)
+            return (*_TRAINING, "simulations", *large) if large else _TRAINING
         case _:
             return ALL
 
@@ -457,9 +458,9 @@ def upcoming_kernels(spec: JobSpec) -> tuple[str, ...]:
     """Return the kernel groups that a node will need after a job, in that order."""
     match spec:
         case SelfplayJob(ongoing=True):
-            return (*_TRAINING, "baselines")
+            return (*_TRAINING, "simulations", "baselines")
         case TrainingJob():
-            return ("baselines",)
+            return ("simulations", "baselines")
         case _:
             return ()
 

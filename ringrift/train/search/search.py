@@ -12,13 +12,14 @@ from ringrift.engine.by_address import pin
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SWAP, Row, Tables
 from ringrift.train.search import kernels
-from ringrift.train.search.kernels import build_leaf_symmetries
+from ringrift.train.search.kernels import LeafSymmetries, build_leaf_symmetries
 from ringrift.train.search.policy import considered_visits
 from ringrift.train.search.tree import (
     DONE,
     IDLE,
     SEARCHING,
     WAITING,
+    Forest,
     SearchScratch,
     grow_edge_arrays,
     new_forest,
@@ -97,6 +98,23 @@ class SparseEvaluator(SearchEvaluator, Protocol):
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
         """Evaluate a batch, computing only the logits at the flat indices in `wanted`."""
         ...
+
+
+class CompiledLoop(Protocol):
+    """Search and inference in one kernel, such as `inference.kernels.simulations` provides."""
+
+    def run(
+        self, forest: Forest, symmetries: LeafSymmetries, scratch: SearchScratch, batches: int
+    ) -> tuple[int, int]:
+        """Return the number of evaluations, and the required edge capacity or else 0."""
+        ...
+
+
+@runtime_checkable
+class CompiledEvaluator(SearchEvaluator, Protocol):
+    """An evaluator that may run a search's steps without Python, with the same results."""
+
+    def _create_loop(self, slots: int) -> CompiledLoop | None: ...
 
 
 class _SynchronousAdapter:
@@ -224,6 +242,9 @@ class Search:
         self._symmetries = pin(build_leaf_symmetries(tables, symmetric))
         self._scratches = [pin(new_search_scratch(tables, simulations)) for _ in range(threads)]
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
+        self._compiled = None
+        if threads == 1 and not track_wins and isinstance(evaluator, CompiledEvaluator):
+            self._compiled = evaluator._create_loop(slots)  # pyright: ignore[reportPrivateUsage]
         self._is_restricted = [False] * slots  # whether each root lacks some legal choices
         self._no_rng = seed_rng(0)
         self.evaluations = 0
@@ -321,18 +342,32 @@ class Search:
         Returns:
             The slots whose searches are finished and have not been collected with `result`.
         """
+        if self._compiled is None:
+            self._advance_group()
+        else:
+            self._advance_compiled(self._compiled)
+        # For so few slots, lists are faster than NumPy.
+        return [slot for slot, each in enumerate(self._forest.status.tolist()) if each == DONE]
+
+    def _advance_compiled(self, loop: CompiledLoop) -> None:
+        while True:
+            evaluated, capacity = loop.run(self._forest, self._symmetries, self._scratches[0], 1)
+            self.evaluations += evaluated
+            if capacity == 0:
+                return
+            self._forest = grow_edge_arrays(self._forest, capacity)
+
+    def _advance_group(self) -> None:
         group = self._next_group
         self._next_group = (group + 1) % len(self._evaluator.desks)
         low, high = self._group_bounds[group : group + 2]
         self._select_leaves(low, high)
-        # For so few slots, lists are faster than NumPy.
         status = self._forest.status.tolist()
         if slots := [slot for slot in range(low, high) if status[slot] == WAITING]:
             self._submit_leaves(group, np.array(slots, np.int64))
             self.evaluations += len(slots)
         if self._next_group in self._pending:
             self._apply_evaluations(self._next_group, self._pending.pop(self._next_group))
-        return [slot for slot, each in enumerate(self._forest.status.tolist()) if each == DONE]
 
     def _select_leaves(self, low: int, high: int) -> None:
         def task(w: SearchScratch, start: int, end: int) -> int:

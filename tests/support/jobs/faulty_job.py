@@ -112,6 +112,7 @@ if __name__ == "__main__":
 
         Evaluator.evaluate = add_noise(Evaluator.evaluate)
         Evaluator.evaluate_wanted = add_noise(Evaluator.evaluate_wanted)
+        Evaluator._create_loop = lambda _self, _slots: None
     else:
         job._dispatch = {"crash": crash, "lie": lie}[sys.argv[1]]
     os._exit(job.main())
