@@ -134,8 +134,13 @@ def _pause_garbage_collection() -> Generator[None]:
             gc.enable()
 
 
+@torch.inference_mode()
 def capture_graph(forward: Forward, given: Tensor) -> Replay:
-    """Capture `forward(given)` as a CUDA graph."""
+    """Capture `forward(given)` as a CUDA graph. Captures and replays run in inference mode.
+
+    They all write to the random generator's state, which the first capture creates. Before
+    pytorch/pytorch#172706, a state from inference mode cannot be written outside that mode.
+    """
     side_stream, capture_stream = _create_streams()
     side_stream.wait_stream(torch.cuda.current_stream())
     with torch.cuda.stream(side_stream):  # warm up: select algorithms and allocate memory
@@ -146,6 +151,7 @@ def capture_graph(forward: Forward, given: Tensor) -> Replay:
     with _pause_garbage_collection(), torch.cuda.graph(graph, pool=pool, stream=capture_stream):
         outputs = forward(given)
 
+    @torch.inference_mode()
     def replay() -> tuple[Tensor, Tensor]:
         graph.replay()
         return outputs

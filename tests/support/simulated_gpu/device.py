@@ -7,8 +7,9 @@ TorchDispatchMode checks every ATen operator, including those of the backward pa
 Detected: mixed devices, `.numpy()` on the device, host syncs (counted by source line), syncs during
 graph capture, asynchronous copies from pageable memory, results read before their event, a pending
 error after a failed cudaHostRegister, and graphs that outlive their cuBLAS workspace.
-Modeled: the pool of 32 streams, TF32 rounding, exclusive-process mode and the growth of graph
-pools, where a computation's memory is that of its largest tensor.
+Modeled: the pool of 32 streams, TF32 rounding, exclusive-process mode, the graphs' random generator
+state as in PyTorch 2.9, and the growth of graph pools, where a computation's memory is that of its
+largest tensor.
 Not modeled: CUDA kernels and their dtype support, CUDA's autocast lists, NCCL, speed.
 
 Faults can be planted by name: `wrong_results`, `wrong_gradients`, `wrong_bfloat16`, `stale_graphs`,
@@ -72,6 +73,7 @@ class Device:
         self.graphs = weakref.WeakSet()
         self.refuse_pinning = False
         self.memory_fraction = 1.0
+        self.generator_state = None
         self.capturing = self.target = self.pending_error = None
         self.registered, self.workspaces, self.in_flight = {}, {}, []
 
@@ -96,6 +98,12 @@ class Device:
         workspace = self.workspaces.setdefault(self.stream, new)
         if graph is not None:
             graph.workspace = workspace
+
+    def write_generator_state(self):
+        """Fail if the first graph was captured in inference mode and this call is outside it."""
+        if self.generator_state is None:
+            self.generator_state = torch.empty(1)
+        self.generator_state.fill_(0)
 
     def empty_cache(self):
         for workspace in self.released_workspaces:
@@ -340,6 +348,7 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
                 device.pending_error = "a graph was destroyed during capture"
 
         def replay(self):
+            device.write_generator_state()
             if "graph_crash" in device.faults:
                 os.abort()
             if "stale_graphs" in device.faults:
@@ -356,6 +365,7 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
     def capture(graph, pool=None, stream=None):
         device.sync()
         device.empty_cache()
+        device.write_generator_state()
         stream = stream or get_default_capture_stream()
         graph.pool, graph.stream = pool or object(), stream.number
         device.capturing = graph

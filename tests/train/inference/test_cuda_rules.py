@@ -52,6 +52,15 @@ def test_graph_keeps_its_workspace_when_the_stream_pool_wraps_around():
 
 
 @pytest.mark.extended
+def test_graph_works_outside_inference_mode_after_a_capture_inside_it():
+    with simulate_cuda():
+        inputs = torch.ones(2, 2, device="cuda")
+        with torch.inference_mode():
+            cuda.capture_graph(multiply, inputs)
+        assert cuda.capture_graph(multiply, inputs)()[0].tolist() == [2, 2]
+
+
+@pytest.mark.extended
 def test_rising_batch_sizes_reserve_only_the_memory_of_the_largest():
     with simulate_cuda() as device:
         forward = cuda.GraphedForward(multiply)
