@@ -164,20 +164,38 @@ TORCH_TIMEOUT_S = 120.0
 TOLERANCE = 1e-3
 
 # Compare a convolution with the equivalent explicit sum. TF32 is disabled because its 10-bit
-# mantissa would cause differences even on a healthy GPU.
+# mantissa would cause differences even on a healthy GPU. `is_available` only warns if CUDA fails,
+# while `init` raises the reason. The lines after an error's first are advice on debugging.
 TORCH_SCRIPT = """
 import json, torch
 torch.set_num_threads(1)
 torch.backends.cudnn.allow_tf32 = False
-device = "cuda" if torch.cuda.is_available() else "cpu"
-x = torch.linspace(-1, 1, 2 * 3 * 9 * 9, device=device).reshape(2, 3, 9, 9)
-w = torch.linspace(-1, 1, 4 * 3 * 3 * 3, device=device).reshape(4, 3, 3, 3)
-got = torch.nn.functional.conv2d(x, w)
-want = torch.einsum("bcijkl,ockl->boij", x.unfold(2, 3, 1).unfold(3, 3, 1), w)
-name = torch.cuda.get_device_name() if device == "cuda" else "cpu"
+def measure_error(device):
+    x = torch.linspace(-1, 1, 2 * 3 * 9 * 9, device=device).reshape(2, 3, 9, 9)
+    w = torch.linspace(-1, 1, 4 * 3 * 3 * 3, device=device).reshape(4, 3, 3, 3)
+    got = torch.nn.functional.conv2d(x, w)
+    want = torch.einsum("bcijkl,ockl->boij", x.unfold(2, 3, 1).unfold(3, 3, 1), w)
+    return float((got - want).abs().max())
+name, error, reason = "cpu", measure_error("cpu"), ""
+if torch.version.cuda is not None:
+    try:
+        torch.cuda.init()
+        name, error = torch.cuda.get_device_name(), measure_error("cuda")
+    except Exception as failure:
+        reason = str(failure).strip().partition("\\n")[0] or type(failure).__name__
 print(json.dumps({"version": torch.__version__, "device": name, "cuda": torch.version.cuda,
-                  "error": float((got - want).abs().max())}))
+                  "error": error, "cuda_failure": reason}))
 """
+# PyTorch has no exception types for CUDA's errors.
+_OLD_DRIVER_TEXT = "driver on your system is too old"
+_NO_KERNELS_TEXT = "no kernel image"
+_FREE_GPU_FIX = "stop other programs that use the GPU; see `nvidia-smi`"
+_CUDA_FIXES = {
+    "Error 802": "on a server with NVSwitch, run `sudo systemctl start nvidia-fabricmanager`",
+    "busy or unavailable": _FREE_GPU_FIX,
+    "out of memory": _FREE_GPU_FIX,
+}
+_OTHER_CUDA_FIX = "look for the GPU's errors in `nvidia-smi -q` and `sudo dmesg`"
 
 
 def check_torch(
@@ -192,35 +210,44 @@ def check_torch(
     try:
         result = probe()
     except ScriptError as error:
-        # A build without kernels for the GPU fails here.
         if list_gpus() and (version := _get_installed_version("torch")):
-            fix = _suggest_torch_build(version, None, describe())
+            fix = _suggest_torch_build(version, describe())
         return failed("PyTorch failed to run", cause=str(error), fix=fix)
     value = f"torch {result['version']} on {result['device']}"
     if not result["error"] <= TOLERANCE:
         cause = f"a test convolution has an error of {result['error']:.2g}"
         return failed(value, cause=cause, fix=fix)
     if result["device"] == "cpu" and (idle := list_gpus()):
-        cause = f"{plural(len(idle), 'NVIDIA GPU')} cannot be used: "
-        if result["cuda"] is None:
-            cause += "this is a CPU-only build of PyTorch"
-        else:
-            cause += f"torch is built for CUDA {result['cuda']}, which the driver does not support"
-        fix = _suggest_torch_build(result["version"], result["cuda"], describe())
+        reason, fix = _explain_cuda_failure(result, describe())
+        cause = f"{plural(len(idle), 'NVIDIA GPU')} cannot be used: {reason}"
         return failed(value, cause=cause, fix=fix)
     return ok(value)
 
 
-def _suggest_torch_build(version: str, cuda: str | None, machine: builds.Machine) -> str:
-    """Return the command that installs the right build, or advice on the driver.
+def _explain_cuda_failure(result: dict[str, Any], machine: builds.Machine) -> tuple[str, str]:
+    """Return why the probe could not use CUDA, and the fix."""
+    cuda = result["cuda"]
+    build_fix = _suggest_torch_build(result["version"], machine)
+    if cuda is None:
+        return "this is a CPU-only build of PyTorch", build_fix
+    reason = result["cuda_failure"]
+    needed = builds.find_min_driver(cuda)
+    if needed is not None and machine.driver is not None and machine.driver < needed:
+        age = f"CUDA {cuda} needs driver {needed} or newer, but this is {machine.driver}"
+        return f"{age}; PyTorch reports: {reason}", build_fix
+    if _OLD_DRIVER_TEXT in reason:
+        return reason, f"{builds.DRIVER_FIX}; `nvidia-smi` must show CUDA {cuda} or newer"
+    if _NO_KERNELS_TEXT in reason:
+        return reason, build_fix
+    fixes = (fix for text, fix in _CUDA_FIXES.items() if text in reason)
+    return reason, next(fixes, _OTHER_CUDA_FIX)
 
-    `cuda` is the CUDA version of the installed build, if it loads and has one.
-    """
+
+def _suggest_torch_build(version: str, machine: builds.Machine) -> str:
+    """Return the command that installs the right build, or why no build suits the machine."""
     software = builds.choose_software(machine)
     if software.obstacle is not None:
         return software.obstacle
-    if cuda == builds.CUDA_VERSIONS[software.build]:
-        return f"{builds.DRIVER_FIX}; `nvidia-smi` must show CUDA {cuda} or newer"
     release = version.split("+")[0]
     if find_spec("pip") is not None:
         install = [sys.executable, "-m", "pip", "install", "-i", PYPI, "--force-reinstall"]

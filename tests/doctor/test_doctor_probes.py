@@ -86,11 +86,6 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
         "failed",
         f"{sys.executable} -m pip install -i https://pypi.org/simple --force-reinstall torch==2.13",
     ),
-    (
-        partial(check_torch, stub(TORCH_RESULT | {"cuda": "13.0"}), lambda: [1, 2], lambda: H100),
-        "failed",
-        "sudo ubuntu-drivers install",
-    ),
     (partial(check_torch, stub(TORCH_RESULT | {"error": float("nan")})), "failed", "error of nan"),
     (partial(engine.check_golden_games, stub(NO_STEPS)), "failed", "nothing was compared"),
     (partial(engine.check_golden_games, stub(ScriptError("no numba"))), "failed", "no numba"),
@@ -106,9 +101,52 @@ def test_check_reports_the_expected_finding(
     assert expected in f"{found.value} {found.cause} {found.fix}"
 
 
+TOO_OLD = "The NVIDIA driver on your system is too old (found version 12080)."
+NOT_READY = "Unexpected error from cudaGetDeviceCount(). Error 802: system not yet initialized"
+
+
+def diagnose_cuda_failure(cuda: str, reason: str, host: Machine) -> Finding:
+    result = TORCH_RESULT | {"cuda": cuda, "cuda_failure": reason}
+    return check_torch(stub(result), lambda: [1], lambda: host)
+
+
+@pytest.mark.parametrize(
+    ("cuda", "reason", "host", "fix", "blames_driver"),
+    [
+        ("13.0", NOT_READY, H100, "nvidia-fabricmanager", False),
+        ("12.8", NOT_READY, H100, "nvidia-fabricmanager", False),
+        ("13.0", "CUDA unknown error", H100, "dmesg", False),
+        ("13.0", "CUDA unknown error", H100._replace(driver=None), "dmesg", False),
+        ("13.0", "device(s) is/are busy or unavailable", H100, "other programs", False),
+        ("12.6", "no kernel image is available", RTX_5090, "cu129", False),
+        ("13.0", "Error 804", H100._replace(driver=570), "cu126", True),
+        ("12.6", TOO_OLD, H100._replace(driver=470), "ubuntu-drivers", True),
+        ("14.0", TOO_OLD, H100, "ubuntu-drivers", True),
+    ],
+)
+def test_cuda_failure_has_pytorchs_reason_and_blames_only_an_old_driver(
+    cuda: str, reason: str, host: Machine, fix: str, blames_driver: bool
+) -> None:
+    found = diagnose_cuda_failure(cuda, reason, host)
+    assert found.state == "failed" and reason in found.cause and fix in found.fix
+    assert ("driver" in found.cause + found.fix) == blames_driver
+
+
+@pytest.mark.extended
+def test_torch_probe_reports_the_first_line_of_a_cuda_error() -> None:
+    broken_cuda = (
+        "import torch, unittest.mock\n"
+        "torch.version.cuda = '13.0'\n"
+        "error = RuntimeError('uncorrectable ECC error\\nCompile with TORCH_USE_CUDA_DSA')\n"
+        "torch.cuda.init = unittest.mock.Mock(side_effect=error)\n"
+    )
+    probe = partial(run_script, broken_cuda + machine.TORCH_SCRIPT, timeout_s=120)
+    assert check_torch(probe, lambda: [1], lambda: H100).cause.endswith("uncorrectable ECC error")
+
+
 def test_torch_fix_uses_uv_without_pip(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "find_spec", lambda _name: None)
-    fix = check_torch(stub(TORCH_RESULT | {"cuda": "13.0"}), lambda: [1], lambda: RTX_5090).fix
+    fix = diagnose_cuda_failure("13.0", TOO_OLD, RTX_5090).fix
     assert fix.startswith("uv pip install") and "--torch-backend=cu129" in fix
 
 

@@ -90,7 +90,6 @@ _CUDA_BUILDS: Final = (
     _CudaBuild("cu126", "12.6", 525, {"x86_64": (5, 0), "aarch64": (8, 0)}, 9),
     _CudaBuild("cu129", "12.9", 525, {"x86_64": (7, 5), "aarch64": (8, 0)}, 12),
 )
-CUDA_VERSIONS: Final = {build.name: build.cuda for build in _CUDA_BUILDS}
 DRIVER_FIX: Final = "update the NVIDIA driver (on Ubuntu: sudo ubuntu-drivers install), then reboot"
 _PLATFORMS: Final = (("linux", "x86_64"), ("linux", "aarch64"), ("darwin", "arm64"))
 
@@ -127,6 +126,12 @@ def choose_software(machine: Machine, *, cpu_index_reachable: bool = False) -> S
             return Software(PYTHON_RANGE, build.name)
     needed = min(build.min_driver for build in suitable)
     return _refuse(f"driver {machine.driver} is older than {needed}; {DRIVER_FIX}")
+
+
+def find_min_driver(cuda: str) -> int | None:
+    """Return the oldest driver for a CUDA version, such as "12.8", or None if it is unknown."""
+    major = cuda.partition(".")[0]
+    return next((it.min_driver for it in _CUDA_BUILDS if it.cuda.startswith(f"{major}.")), None)
 
 
 def find_torch_version(constraints: str) -> str | None:

@@ -260,7 +260,7 @@ GPU_UNAVAILABLE = _host(
     "a GPU is unavailable",
     "A GPU stopped responding, or a job could not initialize CUDA on it.",
     effect="no job uses that GPU",
-    fix=(FixStep("Check `nvidia-smi`, and reload the driver or reboot the machine"), _RESTART),
+    fix=(FixStep("Find the reason, and apply its fix", ("doctor", "torch", "gpu")), _RESTART),
     check="gpu",
 )
 GPU_EXCLUSIVE = _host(
@@ -296,7 +296,7 @@ GPU_SELF_TEST_FAILED = _local(
     "problem",
     "a GPU failed its self-test",
     "A GPU computed incorrect results, or none, when the node started.",
-    fix=(_REPEAT_SELF_TEST, FixStep("Fix the driver or replace the GPU"), _RESTART),
+    fix=(_REPEAT_SELF_TEST, FixStep("Apply the fix that it prints"), _RESTART),
     check="gpu",
 )
 CHECK_FAILS = _notice(
