@@ -75,10 +75,14 @@ def doctor(
         progress = DoctorProgress(console, inspect_cache, prints_results=not (fix or as_json))
         if fix:
             results = run_and_repair(
-                installation, checks, lambda check: console.note(f"Repairing {check} …"), progress
+                installation,
+                checks,
+                lambda check: console.note(f"Repairing {check} …"),
+                progress,
+                progress.add_stage,
             )
         else:
-            results = run_checks(build_checks(installation, checks), progress)
+            results = run_checks(build_checks(installation, checks, progress.add_stage), progress)
     if as_json:
         print_json(results)
     else:

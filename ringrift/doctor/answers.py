@@ -1,16 +1,13 @@
 """Run the known-answer check that workers repeat, with every stage."""
 
-import os
 import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ringrift.base.format import plural
-from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
+from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.doctor.gpu import list_visible_gpus
-from ringrift.engine.caches import CacheError, build_cache_environment
-from ringrift.node.runtime.directory import NodePaths
 
 _WRONG_FIX = "do not train with this machine: reinstall ringrift, or test its memory and GPUs"
 _INCOMPLETE_FIX = "fix the cause, which would also fail the node's jobs"
@@ -25,11 +22,7 @@ def check_known_answers(context: Context) -> Finding:
 
     from ringrift.node.worker.answer_check import check_without_node
 
-    try:
-        environment = build_cache_environment(os.environ, NodePaths(context.data).cache)
-    except CacheError:
-        return skipped("no cache directory is writable")
-    variables = {name: it for name, it in environment.items() if os.environ.get(name) != it}
+    variables = context.require_job_variables()
     gpus = list_visible_gpus()
     started = time.monotonic()
     with TemporaryDirectory(prefix="ringrift-check-") as work:

@@ -68,7 +68,7 @@ CHECKS = (
         "gpu",
         "torch",
         "gpu",
-        "Inference, CUDA graphs and training on each GPU match the CPU. Also measures its speed.",
+        "Each GPU's results match the CPU's. Also compares self-play with and without the GPUs.",
         gpu.check_self_test,
     ),
     CheckSpec(

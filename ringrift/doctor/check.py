@@ -16,6 +16,9 @@ from ringrift.client import Remote
 T = TypeVar("T")
 MAX_LISTED = 5
 
+OnStage = Callable[[str], object]
+"""Receives a line about a finished stage of a long check, on the thread of that check."""
+
 State = Literal["ok", "warning", "failed", "crashed", "not applicable", "skipped", "unknown"]
 
 Repair = Callable[[], Iterator[str]]
@@ -28,7 +31,7 @@ Raises `OSError` or `ScriptError` on failure.
 class Finding(msgspec.Struct, frozen=True):
     """The value that a check observed, with a cause and a fix if there is a problem.
 
-    `repair` is the repair that `--fix` performs.
+    `repair` is the repair that `--fix` performs. `notes` are further lines of the result.
     """
 
     state: State
@@ -36,6 +39,7 @@ class Finding(msgspec.Struct, frozen=True):
     cause: str = ""
     fix: str = ""
     repair: Repair | None = None
+    notes: tuple[str, ...] = ()
 
 
 class PrerequisiteError(Exception):

@@ -17,12 +17,14 @@ from ringrift.client import Client, ClientError, NotRunningError, Remote
 from ringrift.doctor.check import (
     Finding,
     Installation,
+    OnStage,
     PrerequisiteError,
     not_applicable,
     once,
     skipped,
 )
 from ringrift.doctor.engine import COMPILING_CHECKS, EngineReport, probe_engine
+from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
@@ -64,9 +66,11 @@ class Context:
         load_settings: Returns the profile with this process's variables. Raises `SettingsError`.
         probe_engine: Returns the state of the kernels. Raises `ScriptError` or `CacheError`.
         checks: The function that returns each selected check's finding, by check ID.
+        on_stage: Reports a finished stage of a long check.
     """
 
-    def __init__(self, installation: Installation) -> None:
+    def __init__(self, installation: Installation, on_stage: OnStage = lambda _: None) -> None:
+        self.on_stage = on_stage
         self.profile = installation.profile
         self.data = installation.data
         self.url = installation.url
@@ -161,6 +165,14 @@ class Context:
             return self.load_settings()
         except SettingsError as error:
             raise PrerequisiteError(not_applicable("the profile is invalid")) from error
+
+    def require_job_variables(self) -> dict[str, str]:
+        """Return the variables that give a job process the node's kernel cache."""
+        try:
+            environment = build_cache_environment(os.environ, self.paths.cache)
+        except CacheError as error:
+            raise PrerequisiteError(skipped("no cache directory is writable")) from error
+        return {name: it for name, it in environment.items() if os.environ.get(name) != it}
 
     def list_voter_addresses(self) -> dict[str, tuple[str, ...]]:
         """Return the HOST:PORT addresses of the voters to connect to, by node ID.

@@ -2,6 +2,8 @@
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from ringrift.doctor.check import Finding, failed, format_list, warning
 from ringrift.doctor.context import Context
 from ringrift.wire.problems import kinds
@@ -40,7 +42,7 @@ def add_problems(context: Context, check: str, finding: Finding) -> Finding:
     has_failing_loop = any(each.loops and each.about == status.node_id for each in problems)
     report = failed if is_severe or has_failing_loop else warning
     titles = format_list([problem.what for problem in problems], "; ")
-    return report(titles, cause=worst.because, fix=fix)
+    return replace(report(titles, cause=worst.because, fix=fix), notes=finding.notes)
 
 
 def _choose_check(problem: ProblemView, status: StatusView, selected: Collection[str]) -> str:

@@ -63,6 +63,7 @@ def _has_repair_outcome(result: CheckResult) -> bool:
 def format_result(result: CheckResult, width: int) -> Iterator[str]:
     """Yield the lines for one check, with its ID padded to `width`."""
     yield f"{SYMBOLS[result.state]} {result.id:<{width}}  {result.value}"
+    yield from (f"  {'':<{width}}  {note}" for note in result.notes)
     details = [
         *(("repaired:", change) for change in result.repaired),
         ("repair failed:", result.repair_error),

@@ -15,6 +15,7 @@ from ringrift.doctor.check import (
     Check,
     Finding,
     Installation,
+    OnStage,
     PrerequisiteError,
     Repair,
     ScriptError,
@@ -42,6 +43,7 @@ class CheckResult(msgspec.Struct, frozen=True):
         repairable: Whether `--fix` has a repair for the finding.
         repaired: The changes that `--fix` made before this result was obtained.
         repair_error: Why the repair failed, or an empty string.
+        notes: Further lines of the result.
     """
 
     family: str
@@ -55,6 +57,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     repairable: bool = False
     repaired: tuple[str, ...] = ()
     repair_error: str = ""
+    notes: tuple[str, ...] = ()
 
 
 def resolve_installation(
@@ -66,9 +69,11 @@ def resolve_installation(
     return Installation(profile or LEGACY_DEFAULT_PROFILE, data, port_offset, url)
 
 
-def build_checks(installation: Installation, ids: Collection[str] = ()) -> tuple[Check, ...]:
+def build_checks(
+    installation: Installation, ids: Collection[str] = (), on_stage: OnStage = lambda _: None
+) -> tuple[Check, ...]:
     """Return the checks in `ids`, or all checks, in report order. Each observes only once."""
-    context = Context(installation)
+    context = Context(installation, on_stage)
     specs = [spec for spec in CHECKS if not ids or spec.id in ids]
     for spec in specs:
         context.checks[spec.id] = once(partial(_evaluate, partial(_run_spec, spec, context)))
@@ -126,6 +131,7 @@ def _run_check(check: Check) -> CheckResult:
         seconds=round(time.monotonic() - started, 3),
         id=check.id,
         repairable=finding.repair is not None,
+        notes=finding.notes,
     )
 
 
@@ -134,6 +140,7 @@ def run_and_repair(
     ids: Collection[str],
     on_repair: Callable[[str], object],
     on_progress: OnProgress | None = None,
+    on_stage: OnStage = lambda _: None,
 ) -> list[CheckResult]:
     """Run checks and perform their repairs. If there were any, run the checks again.
 
@@ -142,8 +149,9 @@ def run_and_repair(
         ids: The checks to run. Empty means all.
         on_repair: Called with a check's ID before its repair starts.
         on_progress: Called during the first run of the checks.
+        on_stage: Also called during the first run.
     """
-    checks = build_checks(installation, ids)
+    checks = build_checks(installation, ids, on_stage)
     results = run_checks(checks, on_progress)
     outcomes: dict[str, tuple[tuple[str, ...], str]] = {}
     for check in checks:

@@ -1,5 +1,6 @@
 """Report the results of `ringrift doctor` as they arrive, and what it is waiting for."""
 
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from ringrift.doctor.engine import COMPILING_CHECKS
@@ -29,9 +30,17 @@ class DoctorProgress:
         self._prints_results = prints_results
         self._has_inspected_cache = False
         self._width = 0
+        self._stages = deque[str]()
+
+    def add_stage(self, line: str) -> None:
+        """Queue a finished stage for the next report. This is safe on any thread."""
+        self._stages.append(line)
 
     def __call__(self, results: Sequence[CheckResult], pending: Sequence[str]) -> None:
         self._width = max(self._width, *map(len, pending), *(len(each.id) for each in results))
+        while self._stages:
+            write = self._reporter.info if self._prints_results else self._reporter.note
+            write(self._stages.popleft())
         for result in results:
             if self._prints_results and not is_omitted(result):
                 self._reporter.info("\n".join(format_result(result, self._width)))

@@ -40,6 +40,7 @@ from ringrift.train.training.multi_gpu import (
 )
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
+    MIN_SERVER_PARALLEL_GAMES,
     CheckJob,
     EvaluationJob,
     Failed,
@@ -63,11 +64,6 @@ MAX_FUSED_PARALLEL_GAMES = 16
 """Maximum concurrent games with the fused CPU kernels. Larger batches would only add latency."""
 MAX_FUSED_LARGE_BOARD_GAMES = 4
 """The same limit for large boards, where each game takes long and one position fills the cache."""
-MIN_SERVER_PARALLEL_GAMES = 128
-"""Minimum concurrent games per job when an inference server is used.
-
-A GPU needs batches of at least 512 positions. This is estimated from FLOP counts, not measured.
-"""
 
 # A training spec lists every shard in its window, at about 200 bytes each.
 _MAX_SPEC_BYTES = 64 << 20

@@ -16,6 +16,11 @@ Sha256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 RunId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 ENDLESS_GAMES = 10_000_000
 """The game count for a self-play job that runs until it is stopped."""
+MIN_SERVER_PARALLEL_GAMES = 128
+"""Minimum concurrent games per job when an inference server is used.
+
+A GPU needs batches of at least 512 positions. This is estimated from FLOP counts, not measured.
+"""
 Positive = Annotated[int, msgspec.Meta(ge=1, le=ENDLESS_GAMES)]
 Simulations = Annotated[int, msgspec.Meta(ge=2, le=4096)]
 Threads = Annotated[int, msgspec.Meta(ge=1, le=256)]
@@ -251,6 +256,13 @@ JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob
 """The jobs of work items."""
 
 
+class CheckWorkload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The self-play that a check measures, and the network that a GPU would run for it."""
+
+    selfplay: SelfplayJob
+    preset: Preset
+
+
 class CheckJob(
     msgspec.Struct, frozen=True, tag="check", tag_field="kind", forbid_unknown_fields=True
 ):
@@ -258,6 +270,7 @@ class CheckJob(
 
     stages: tuple[Stage, ...]
     threads: Threads = 1
+    workload: CheckWorkload | msgspec.UnsetType = msgspec.UNSET
 
 
 class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from importlib import metadata
 from types import SimpleNamespace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import httpx
 import pytest
@@ -17,9 +17,10 @@ from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
 from ringrift.node.runtime import hardware
-from ringrift.node.runtime.gpu_features import GpuCheckReport
-from ringrift.node.worker import answer_check, gpu_check
+from ringrift.node.worker import answer_check, gpu_diagnosis
 from ringrift.wire import certificates, views
+from ringrift.wire.check import StageResult
+from ringrift.wire.job import CheckWorkload, SelfplayJob
 from ringrift.wire.problems.kinds import KINDS
 from tests.support.doctor_site import (
     DAY_S,
@@ -75,20 +76,20 @@ def torch_computes_incorrectly(site: Site) -> None:
     site.patch.setattr(machine, "run_script", lambda *_, **__: TORCH_RESULT | {"error": 0.5})
 
 
-def report_gpus(report: GpuCheckReport):
-    async def check_gpus(*_: object, **__: object) -> GpuCheckReport:
-        return report
+def report_stages(site: Site, *results: StageResult) -> None:
+    async def diagnose_gpus(*arguments: Any) -> gpu_diagnosis.Diagnosis:
+        workload = CheckWorkload(SelfplayJob("hex8_2p", "0" * 32, 1, "out"), "v3")
+        by_gpu = dict.fromkeys(arguments[2], results)
+        return gpu_diagnosis.Diagnosis(workload, StageResult("cpu_selfplay"), by_gpu)
 
-    return check_gpus
+    site.patch.setattr(gpu_diagnosis, "diagnose_gpus", diagnose_gpus)
 
 
 @fault("gpu", "warning", "RINGRIFT_GPU_GRAPHS=false")
 def cuda_graphs_are_wrong(site: Site) -> None:
     site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU",))
     site.patch.setenv("CUDA_VISIBLE_DEVICES", "0")
-    site.patch.setattr(
-        gpu_check, "check_gpus", report_gpus(GpuCheckReport(fallbacks={"graphs": "x"}))
-    )
+    report_stages(site, StageResult("graphs", "x"))
 
 
 def report_answers(site: Site, failure: answer_check.CheckFailure) -> None:
@@ -125,7 +126,7 @@ def profile_expects_a_missing_gpu(site: Site) -> None:
 def container_has_little_shared_memory(site: Site) -> None:
     site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU", "GPU"))
     site.patch.setenv("CUDA_VISIBLE_DEVICES", "0,1")
-    site.patch.setattr(gpu_check, "check_gpus", report_gpus(GpuCheckReport()))
+    report_stages(site)
     site.patch.setattr(gpu, "SHARED_MEMORY", site.directory)
     site.patch.setattr(gpu, "MIN_SHARED_MEMORY_BYTES", 1 << 60)
 
@@ -495,7 +496,7 @@ def remote_node_is_stopped(site: Site) -> None:
 
 @fault("model-size", "warning", "pins tiny")
 def gpu_trains_small_models(site: Site) -> None:
-    site.patch.setattr(gpu_check, "check_gpus", report_gpus(GpuCheckReport()))
+    report_stages(site)
     site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU",))
     site.share_setting("pipeline.network", "tiny")
 

@@ -45,6 +45,7 @@ def test_doctor_validates_and_benchmarks_two_gpus(network: Network) -> None:
     [result] = json.loads(host.run(RINGRIFT, "doctor", "gpu", "--json"))
     assert result["state"] == "ok", result
     assert "2 of 2 GPUs passed" in result["value"] and "positions/s" in result["value"]
+    assert any("% busy" in note for note in result["notes"])
 
 
 @pytest.mark.parametrize("preset", SMALL_PRESETS)

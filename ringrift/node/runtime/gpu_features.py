@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from ringrift.node.runtime.settings import GpuSettings
-from ringrift.wire.check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
+from ringrift.wire.check import REQUIRED_STAGES, Stage, StageResult
 from ringrift.wire.job import GpuFeature
 
 FEATURES: Final[tuple[GpuFeature, ...]] = get_args(GpuFeature)
@@ -25,7 +25,7 @@ class GpuCheckReport:
         unusable: The error of each GPU that must not be used.
         fallbacks: The error of each feature that failed on a usable GPU.
         flops: The measured speed of each usable GPU.
-        warnings: The error of each diagnostic stage or accepted mismatch on a usable GPU.
+        warnings: The error of each other stage or accepted mismatch on a usable GPU.
         hex_seconds: The duration of each hexagonal convolution method on the first usable GPU.
         busy: The unusable GPUs that were only full or in use, and may pass later.
     """
@@ -44,6 +44,12 @@ def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
     return tuple(feature for feature, on in zip(FEATURES, enabled, strict=True) if not on)
 
 
+def is_inoperable(results: Sequence[StageResult]) -> bool:
+    """Return whether a GPU computed nothing, so that every other stage would fail or hang too."""
+    incomplete = {it.stage for it in results if it.error and it.cause != "wrong_answer"}
+    return incomplete.issuperset(REQUIRED_STAGES)
+
+
 def summarize_results(
     results: Mapping[str, Sequence[StageResult]], *, accepts_mismatch: bool = False
 ) -> GpuCheckReport:
@@ -53,20 +59,24 @@ def summarize_results(
     hex_seconds = dict[str, float]()
     busy: list[str] = []
     for gpu, stages in results.items():
-        errors = {result.stage: result.error for result in stages if result.error}
-        blocked = (result.stage for result in stages if result.cause == "gpu_busy")
-        if untested := [stage for stage in blocked if stage in (*REQUIRED_STAGES, *FEATURES)]:
+        errors: dict[Stage, str] = {result.stage: result.error for result in stages if result.error}
+        blocked: list[Stage] = [result.stage for result in stages if result.cause == "gpu_busy"]
+        untested: list[Stage] = [it for it in blocked if it in (*REQUIRED_STAGES, *FEATURES)]
+        if untested:
             unusable[gpu] = f"too busy to test {untested[0]}: {errors[untested[0]]}"
             busy.append(gpu)
             continue
+        wrong = {result.stage for result in stages if result.cause == "wrong_answer"}
+        # A node survives a crash of its inference server, but not its wrong answers.
+        essential: list[Stage] = [*REQUIRED_STAGES, *(it for it in wrong if it == "server")]
         if accepts_mismatch:
-            wrong = {result.stage for result in stages if result.cause == "wrong_answer"}
-            warnings |= {stage: errors.pop(stage) for stage in REQUIRED_STAGES if stage in wrong}
-        if required := [stage for stage in REQUIRED_STAGES if stage in errors]:
+            warnings |= {stage: errors.pop(stage) for stage in essential if stage in wrong}
+        required: list[Stage] = [stage for stage in essential if stage in errors]
+        if required:
             unusable[gpu] = f"{required[0]} failed: {errors[required[0]]}"
             continue
         fallbacks |= {feature: errors[feature] for feature in FEATURES if feature in errors}
-        warnings |= {stage: errors[stage] for stage in DIAGNOSTIC_STAGES if stage in errors}
+        warnings |= {stage: error for stage, error in errors.items() if stage not in FEATURES}
         if speeds := [result.flops for result in stages if result.flops]:
             flops[gpu] = speeds[0]
         if not hex_seconds:

@@ -1,22 +1,18 @@
 """Check that this machine computes the known answers, on its CPU and on each of its GPUs."""
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.worker import inference_server
 from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.node.worker.gpu_check import check_gpus
-from ringrift.node.worker.inference_server import InferenceServerExitError, InferenceServerLauncher
 from ringrift.wire.check import REQUIRED_STAGES, Cause, Stage
 from ringrift.wire.work_kinds import Kind
 
@@ -101,16 +97,11 @@ async def check_without_node(
             )
         )
 
-    async def serve(gpu: str) -> None:
-        server = with_variables(inference_server.COMMAND, variables)
-        reporter = LoopReporter(LoopRecord(), SystemClock(), lambda: None)
-        with suppress(InferenceServerExitError):  # The stage `server` then fails.
-            await InferenceServerLauncher(work, gpu, server, devices, lambda _: None).run(reporter)
-
+    server = with_variables(inference_server.COMMAND, variables)
     failure = None
     async with trio.open_nursery() as nursery:
-        for gpu in gpus:
-            nursery.start_soon(serve, gpu)
+        for gpu in gpus:  # If a server crashes, the stage `server` fails.
+            nursery.start_soon(inference_server.serve_alone, work, gpu, server, devices)
         stages: list[Stage] = [*list_stages(settings.worker.kinds), "variants"]
         failure = await check_answers(command, stages, work, gpus, accepts_mismatch)
         nursery.cancel_scope.cancel()

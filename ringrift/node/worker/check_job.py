@@ -1,16 +1,17 @@
 """Run stages of the known-answer check in a job process, so that a crash fails only one stage."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.runtime.clock import AwakeClock
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.wire.check import Stage, StageResult
-from ringrift.wire.job import CheckJob, Failed, JobLine
+from ringrift.wire.job import CheckJob, CheckWorkload, Failed, JobLine
 from ringrift.wire.redaction import REDACTOR
 
 STAGE_TIMEOUT_S = 180.0
@@ -29,7 +30,12 @@ def with_variables(command: Sequence[str], variables: Mapping[str, str]) -> tupl
 
 
 async def run_stages(
-    command: Sequence[str], stages: Sequence[Stage], directory: Path, gpus: str | None
+    command: Sequence[str],
+    stages: Sequence[Stage],
+    directory: Path,
+    gpus: str | None,
+    on_result: Callable[[StageResult], object] = lambda _: None,
+    workload: CheckWorkload | UnsetType = UNSET,
 ) -> list[StageResult]:
     """Run stages in one process, and return their results up to the first failure.
 
@@ -38,26 +44,30 @@ async def run_stages(
         stages: The stages, in order.
         directory: The job's working directory.
         gpus: The job's `CUDA_VISIBLE_DEVICES`, or None to inherit it.
+        on_result: Called as each stage finishes.
+        workload: What `THROUGHPUT_STAGES` measure.
     """
     results: list[StageResult] = []
+
+    def record(result: StageResult) -> None:
+        results.append(replace(result, error=REDACTOR.redact(result.error)[:_MAX_ERROR_CHARS]))
+        on_result(results[-1])
 
     async def on_start(_pid: int) -> None:
         return
 
     async def on_line(line: JobLine) -> None:
         if isinstance(line, StageResult):
-            results.append(line)
+            record(line)
 
     limits = ProcessLimits(STAGE_TIMEOUT_S, math.inf, _STOP_GRACE_S, stall_s=STAGE_TIMEOUT_S)
-    process = JobProcess(command, CheckJob(tuple(stages)), directory, limits, AwakeClock())
+    job = CheckJob(tuple(stages), workload=workload)
+    process = JobProcess(command, job, directory, limits, AwakeClock())
     try:
         ending = await process.run(on_start, on_line, gpus)
     except OSError as error:
         ending = Failed(f"cannot start the job: {error}")
     if len(results) < len(stages) and not any(result.error for result in results):
         cause = ending.reason if isinstance(ending, Failed) else "the job ended without a result"
-        results.append(StageResult(stages[len(results)], cause))
-    return [
-        replace(result, error=REDACTOR.redact(result.error)[:_MAX_ERROR_CHARS])
-        for result in results
-    ]
+        record(StageResult(stages[len(results)], cause))
+    return results

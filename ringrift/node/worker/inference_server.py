@@ -8,14 +8,15 @@ import signal
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 import structlog
 import trio
 
 from ringrift.base.processes import PYTHON
 from ringrift.node.net.server import bind_unix
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator
 from ringrift.node.worker.helpers import open_helper, wait_for_exit
@@ -50,7 +51,7 @@ class InferenceServerLauncher:
         self._devices = devices or GpuAllocator(())
         self._on_output = on_output or self._log_line
 
-    async def run(self, reporter: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> NoReturn:
         """Start the server whenever a client connects, until cancelled."""
         path = self._directory / socket_name(self._gpu)
         while True:
@@ -94,3 +95,16 @@ class InferenceServerLauncher:
     def _log_line(self, line: str) -> None:
         write = log.info if line.startswith(INFO_PREFIX) else log.warning
         write(line.removeprefix(INFO_PREFIX), card=self._gpu)
+
+
+async def serve_alone(
+    directory: Path, gpu: str, command: Sequence[str], devices: GpuAllocator
+) -> str:
+    """Serve the jobs under `directory` without a node. If the server fails, return the reason."""
+    reporter = LoopReporter(LoopRecord(), SystemClock(), lambda: None)
+    try:
+        await InferenceServerLauncher(directory, gpu, command, devices, lambda _: None).run(
+            reporter
+        )
+    except InferenceServerExitError as error:
+        return str(error)

@@ -14,9 +14,10 @@ from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
 from ringrift.train.check.cases import list_cases
 from ringrift.train.check.hex_speed import time_hex_convolutions
+from ringrift.train.check.throughput import measure_stage
 from ringrift.train.check.workloads import RunJob, Workloads
-from ringrift.wire.check import STORED_STAGES, Cause, Stage, StageResult
-from ringrift.wire.job import CheckJob, Finished, Progress
+from ringrift.wire.check import STORED_STAGES, THROUGHPUT_STAGES, Cause, Stage, StageResult
+from ringrift.wire.job import CheckJob, CheckWorkload, Finished, Progress
 
 
 def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
@@ -26,7 +27,13 @@ def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
         if context.stopping():
             return Finished(result=None, partial=True)
         context.emit(Progress(done, len(job.stages), "stages", None))
-        result = run_stage(stage, run_job, bfloat16="bfloat16" in job.stages, report=context.emit)
+        result = run_stage(
+            stage,
+            run_job,
+            bfloat16="bfloat16" in job.stages,
+            report=context.emit,
+            workload=job.workload or None,
+        )
         context.emit(result)
         if result.error:
             break
@@ -39,10 +46,21 @@ def run_stage(
     *,
     bfloat16: bool = False,
     report: Callable[[Progress], None] = lambda _: None,
+    workload: CheckWorkload | None = None,
 ) -> StageResult:
-    """Run one stage. `bfloat16` is whether the `speed` stage may use that precision."""
+    """Run one stage.
+
+    `bfloat16` is whether the `speed` stage may use that precision. `THROUGHPUT_STAGES` need a
+    `workload`.
+    """
     enable_tf32()
     try:
+        if stage in THROUGHPUT_STAGES:
+            if workload is None:
+                raise ValueError(f"the stage {stage} needs a workload")
+            return measure_stage(stage, workload.selfplay, workload.preset, run_job)
+        if stage not in STORED_STAGES and not torch.cuda.is_available():
+            torch.cuda.init()  # Unlike `is_available`, this raises PyTorch's reason.
         if stage == "speed":
             return StageResult(stage, flops=gpu.measure_flops(bfloat16=bfloat16))
         if stage == "hex_speed":

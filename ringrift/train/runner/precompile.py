@@ -430,7 +430,7 @@ _TRAINING = (*SELFPLAY, "outlook", "gradients", "rows")
 
 def required_kernels(spec: JobSpec) -> tuple[str, ...]:
     """Return the kernel groups that a job needs. Warm starts use the baseline kernels."""
-    large = ("large",) if is_wide(tables_for(Config.parse(spec.config))) else ()
+    large = _list_board_kernels(spec.config)
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
             uses_lookahead = weights is not None and has_lookahead(Path(weights.path))
@@ -445,10 +445,16 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
             return ALL
 
 
+def _list_board_kernels(config: str) -> tuple[str, ...]:
+    return ("large",) if is_wide(tables_for(Config.parse(config))) else ()
+
+
 def list_check_kernels(spec: CheckJob) -> tuple[str, ...]:
     """Return the kernel groups that the stages of a check need."""
     if "variants" in spec.stages:
         return (*ALL, "gradients", "large")
+    if spec.workload:
+        return (*MATCHES, *_list_board_kernels(spec.workload.selfplay.config))
     plays = any(stage in (*STORED_STAGES, "server") for stage in spec.stages)
     trains = "training_job" in spec.stages
     return tuple(dict.fromkeys((*(MATCHES if plays else ()), *(_TRAINING if trains else ()))))

@@ -126,7 +126,7 @@ async def test_operator_can_accept_a_mismatch_but_not_a_crash(how, state):
 async def test_full_gpu_is_tested_again_but_a_wrong_one_is_not(stage, monkeypatch, autojump_clock):
     causes = {("a", "training"): "wrong_answer", ("b", stage): "gpu_busy"}
 
-    async def run_stages(_command, stages, _folder, gpu):
+    async def run_stages(_command, stages, _folder, gpu, _on_result):
         cause = causes.pop((gpu, stages[0]), "")
         return [StageResult(stages[0], cause, cause=cause or "crash")]
 
