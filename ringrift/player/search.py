@@ -16,6 +16,7 @@ from ringrift.engine.state import TURN, Row, Tables
 from ringrift.player.options import SearchOptions
 from ringrift.player.tree_lookup import find_equivalent_row
 from ringrift.train.games.player import match_budget
+from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.kernels.simulations import create_loop
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
@@ -54,6 +55,8 @@ class WinEvaluator:
         self._device = network.policy.weight.device
         is_fused = self._device.type == "cpu" and can_fuse(network.architecture)
         self._fused = FusedNetwork(self._network) if is_fused else None
+        if self._device.type == "cpu" and not is_fused:
+            self._network = optimize_for_cpu(self._network)
         self.loop = None if self._fused is None else create_loop(self._fused, slots=1)
         players = network.architecture.players
         self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)

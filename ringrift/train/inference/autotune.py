@@ -18,6 +18,7 @@ from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.data.positions import generate_positions
+from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
 from ringrift.train.network import Network
 from ringrift.train.network.features import new_lookahead_scratch
@@ -78,7 +79,7 @@ def _create_torch_backend(
     """Create a PyTorch backend, using bfloat16 if it is requested or beneficial."""
     folded = fold_batch_norm(network)
     if device.type == "cpu":
-        folded = use_winograd(folded)
+        folded = use_winograd(optimize_for_cpu(folded))
     exact = TorchBackend(folded, torch.float32, device, graphs)
     if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
         return exact

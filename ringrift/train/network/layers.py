@@ -247,13 +247,17 @@ class AttentionBlock(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Transform `[B, cells, C]`, preserving its shape."""
+        x = x + self.dropout(self.mixed(self.attend(x)))
+        wide = functional.relu(self.widen(self.second_norm(x)))
+        return x + self.dropout(self.narrow(wide))
+
+    def attend(self, x: Tensor) -> Tensor:
+        """Return the concatenated heads `[B, cells, C]`, before the output projection."""
         batch, cells, channels = x.shape
         parts = self.mix(self.first_norm(x)).reshape(batch, cells, 3, self._heads, -1)
         query, key, value = parts.permute(2, 0, 3, 1, 4)
         attended = functional.scaled_dot_product_attention(query, key, value)
-        x = x + self.dropout(self.mixed(attended.transpose(1, 2).reshape(batch, cells, channels)))
-        wide = functional.relu(self.widen(self.second_norm(x)))
-        return x + self.dropout(self.narrow(wide))
+        return attended.transpose(1, 2).reshape(batch, cells, channels)
 
 
 class BoardAttention(nn.Module):
