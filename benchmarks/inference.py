@@ -3,19 +3,22 @@
     python -m benchmarks.inference [CONFIG ...] [--presets NAME ...]
 
 Runs untrained networks on batches of 64 positions from random games. "PyTorch" is the speedup over
-plain PyTorch. "ONNX" is the speedup over ONNX Runtime on one thread, which needs `pip install onnx
+plain PyTorch, which is also measured on batches of 8 and 1. The exit code is 1 if any of these is
+below 0.9. "ONNX" is the speedup over ONNX Runtime on one thread, which needs `pip install onnx
 onnxruntime` and cannot compute lookahead features (see `onnx_peer.py`).
 
 "of peak" is relative to the matrix kernel with its operands in the L1 cache. It uses PyTorch's
 operation count, so Winograd convolutions can exceed 100%. See `search.py` for throughput during
 self-play.
 
-Each timing is the best CPU time of several interleaved runs, to reduce noise from other processes.
+The implementations run in alternation, to reduce noise from other processes. Throughput uses the
+best CPU time, and each speedup is the median ratio of CPU times within a round.
 """
 
 import argparse
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import numpy as np
@@ -30,27 +33,35 @@ from ringrift.engine.state import new_scratch, new_state, tables_for
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.evaluator import Evaluator
-from ringrift.train.network import PRESETS, initial_network
+from ringrift.train.network import PRESETS, Network, initial_network
 from ringrift.train.network.tile import multiply, select_tile, split_into_strips, tile_width
 from ringrift.train.network.vectors import Tile
 
 BATCH = 64
+SMALL_BATCHES = (8, 1)
 SECONDS = 1.0
 MIN_RUNS = 2
+MIN_COMPARISON_RUNS = 5
+MIN_SPEEDUP = 0.9
+"""The margin below 1 allows for timing noise."""
 INPUTS, TILES = 128, 50_000
+
+
+def time_rounds(calls: Sequence[Callable[[], object]], min_runs: int) -> np.ndarray:
+    """Run the callables in alternation, and return their CPU seconds as [calls, rounds]."""
+    seconds, spent = [list[float]() for _ in calls], 0.0
+    while len(seconds[0]) < min_runs or spent < SECONDS * len(calls):
+        for call, times in zip(calls, seconds, strict=True):
+            start = time.thread_time()
+            call()
+            times.append(time.thread_time() - start)
+            spent += times[-1]
+    return np.array(seconds)
 
 
 def time_calls(*calls: Callable[[], object]) -> list[float]:
     """Return the minimum CPU seconds for each callable."""
-    best, spent, runs = [float("inf")] * len(calls), 0.0, 0
-    while runs < MIN_RUNS or spent < SECONDS * len(calls):
-        for index, call in enumerate(calls):
-            start = time.thread_time()
-            call()
-            seconds = time.thread_time() - start
-            best[index], spent = min(best[index], seconds), spent + seconds
-        runs += 1
-    return best
+    return time_rounds(calls, MIN_RUNS).min(axis=1).tolist()
 
 
 @kernel
@@ -71,7 +82,9 @@ def measure_peak_flops() -> float:
 
 def sample_positions(config: Config) -> np.ndarray:
     """Return a batch of encoded positions, taking every fifth decision of random games."""
-    t, rng, rows = tables_for(config), np.random.default_rng(0), []
+    t = tables_for(config)
+    rng = np.random.default_rng(0)
+    rows = list[np.ndarray]()
     referee = Referee(t)
     while len(rows) < 5 * BATCH:
         row = new_state(t)
@@ -84,31 +97,48 @@ def sample_positions(config: Config) -> np.ndarray:
     return planes
 
 
-def measure_preset(config: Config, preset: str, planes: np.ndarray, peak_flops: float) -> str:
-    """Return one row of the report."""
-    wanted = np.arange(0, BATCH * tables_for(config).actions, 100)  # about 1% of moves are legal
+def compare(
+    evaluator: Evaluator, network: Network, planes: np.ndarray, *peers: Callable[[], object]
+) -> tuple[float, list[float]]:
+    """Return the evaluator's CPU seconds, and its speedups over plain PyTorch and each peer."""
+    a = network.architecture
+    actions = a.policy_planes * a.height * a.width
+    wanted = np.arange(0, len(planes) * actions, 100)  # about 1% of moves are legal
+    evaluate = partial(evaluator.evaluate_wanted, planes, wanted)
+    evaluate()  # Loading the kernels could use up the time for the measurement.
+    plain = partial(network, torch.as_tensor(planes))
+    with torch.inference_mode():
+        ours, *others = time_rounds([evaluate, plain, *peers], MIN_COMPARISON_RUNS)
+    return float(ours.min()), [float(np.median(other / ours)) for other in others]
+
+
+def measure_preset(
+    config: Config, preset: str, planes: np.ndarray, peak_flops: float
+) -> tuple[str, float]:
+    """Return one row of the report, and the lowest speedup over plain PyTorch."""
     network = initial_network(config, 0, preset, scalars=0).eval()  # search provides no scalars
-    evaluator, inputs = Evaluator(network, device="cpu"), torch.as_tensor(planes)
+    evaluator = Evaluator(network, device="cpu")
     has_peer = onnx_peer.is_installed() and not network.architecture.outlook
     peers = onnx_peer.build_peers(network, planes) if has_peer else []
-    with torch.inference_mode():
-        with FlopCounterMode(display=False) as counter:
-            network(inputs)
-        evaluator_s, torch_s, *peers_s = time_calls(
-            partial(evaluator.evaluate_wanted, planes, wanted), partial(network, inputs), *peers
-        )
+    with torch.inference_mode(), FlopCounterMode(display=False) as counter:
+        network(torch.as_tensor(planes))
+    seconds, (over_torch, *over_peers) = compare(evaluator, network, planes, *peers)
+    speedups = [over_torch]
+    for batch in SMALL_BATCHES:
+        speedups += compare(evaluator, network, planes[:batch])[1]
     millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6
-    over_onnx = f"{min(peers_s) / evaluator_s:.2f}×" if peers else "-"
-    utilization = counter.get_total_flops() / evaluator_s / peak_flops
-    return (
+    columns = " ".join(f"{speedup:8.2f}×" for speedup in speedups)
+    over_onnx = f"{min(over_peers):.2f}×" if peers else "-"
+    utilization = counter.get_total_flops() / seconds / peak_flops
+    row = (
         f"{config.name:14} {preset:16} {millions:13.2f}  {evaluator.precision:9} "
-        f"{BATCH / evaluator_s:10.0f} {torch_s / evaluator_s:8.2f}× {over_onnx:>7} "
-        f"{utilization:8.0%}"
+        f"{BATCH / seconds:10.0f} {columns} {over_onnx:>7} {utilization:8.0%}"
     )
+    return row, min(speedups)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(description=str(__doc__).splitlines()[0])
     parser.add_argument("configs", nargs="*", metavar="CONFIG", default=["hex8_2p", "square8_2p"])
     parser.add_argument("--presets", nargs="+", choices=PRESETS, default=list(PRESETS))
     arguments = parser.parse_args()
@@ -122,14 +152,21 @@ def main() -> None:
         print("ONNX Runtime is not installed. To compare with it: pip install onnx onnxruntime")
     peak_flops = measure_peak_flops()
     print(f"matrix kernel peak: {peak_flops / 1e9:.0f} GFLOP/s")
+    small_batches = " ".join(f"batch {batch}".rjust(9) for batch in SMALL_BATCHES)
     print(
         f"{'config':14} {'preset':16} {'M parameters':>13}  {'precision':9} "
-        f"{'evals/s':>10} {'PyTorch':>9} {'ONNX':>7} {'of peak':>8}"
+        f"{'evals/s':>10} {'PyTorch':>9} {small_batches} {'ONNX':>7} {'of peak':>8}"
     )
+    slower = list[str]()
     for config in configs:
         planes = sample_positions(config)
         for preset in arguments.presets:
-            print(measure_preset(config, preset, planes, peak_flops), flush=True)
+            row, speedup = measure_preset(config, preset, planes, peak_flops)
+            print(row, flush=True)
+            if speedup < MIN_SPEEDUP:
+                slower.append(f"{preset} on {config.name} ({speedup:.2f}×)")
+    if slower:
+        sys.exit(f"Slower than plain PyTorch: {', '.join(slower)}.")
 
 
 if __name__ == "__main__":
