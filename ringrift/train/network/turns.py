@@ -139,6 +139,7 @@ class Turn(NamedTuple):
     lacking: Integers  # [GAINS] `RINGS` or `TERRITORY` that the mover still needs to win
     # Derived by `begin_turn`.
     sight: NDArray[np.uint8]  # [squares] one bit for each direction that leads to a stack
+    gaps: NDArray[np.uint8]  # [squares, directions] the distance to the nearest of those stacks
     weakest: NDArray[np.uint8]  # [squares] lower bound on the cap needed to capture from there
     attackers: Bitboards  # [MAX_PLACED + 1] the cells whose `weakest` is at most the index
     insides: Bitboards  # [colors] the cells that are not borders
@@ -198,6 +199,7 @@ def new_turn(config: Config, rules: Tables | None = None, version: int = 1) -> T
         rings=zeros(SEATS),
         lacking=zeros(GAINS),
         sight=np.zeros(size, np.uint8),
+        gaps=np.zeros((size, t.directions), np.uint8),
         weakest=np.zeros(size, np.uint8),
         attackers=bitboards.new_bitboards(t, MAX_PLACED + 1),
         insides=bitboards.new_bitboards(t, 1 + t.players),
@@ -264,7 +266,7 @@ def _mark_cells(values: NDArray[np.uint8], cells: Bitboard, value: int) -> None:
 
 @kernel
 def _mark_attackers(turn: Turn, stack: int) -> None:
-    """Update `sight`, `weakest` and `attackers` for the cells that could capture `stack`."""
+    """Update `sight` and the fields that follow it for the cells that could capture `stack`."""
     walls, cap = turn.boards[START, WALLS], get_cap_height(turn.piles[stack], turn.heights[stack])
     seen = empty_like(walls)
     for axis in range(len(turn.axes)):
@@ -273,8 +275,11 @@ def _mark_attackers(turn: Turn, stack: int) -> None:
             behind = int64(turn.neighbours[stack, inward])
             if behind < 0 or contains(walls, behind):
                 continue
-            cell = int64(turn.neighbours[stack, outward])
+            cell, distance = int64(turn.neighbours[stack, outward]), 1
             while cell >= 0 and not contains(walls, cell):
+                if turn.sight[cell] >> inward & 1 == 0 or distance < turn.gaps[cell, inward]:
+                    turn.gaps[cell, inward] = distance
+                distance += 1
                 turn.sight[cell] |= 1 << inward
                 turn.weakest[cell] = min(turn.weakest[cell], cap)
                 seen |= single_like(seen, cell)

@@ -110,13 +110,15 @@ def _list_steps(
     eventful = directions
     if moves and _is_within_horizon(height, reach) and quiet == turn.quiet[0]:
         eventful = _find_eventful_directions(turn, origin, height, deep)[0]
-    has_quiet, omitted = False, 0
+    has_quiet, omitted, can_skip = False, 0, current[COLLAPSED] == 0
     while directions:
         direction, directions = lowest_square(directions), remove_lowest(directions)
         cell, target, distance, path, landings = origin, int64(-1), 0, 0, reach if moves else 0
         while landings > 0 or (target < 0 and turn.sight[cell] >> direction & 1):
-            cell += turn.offsets[direction]
-            distance += 1
+            # Only a stack matters once there are no landings left, unless a new wall is in the way.
+            stride = int64(turn.gaps[cell, direction]) if landings == 0 and can_skip else 1
+            cell += stride * turn.offsets[direction]
+            distance += stride
             if contains(obstacles, cell):
                 if contains(stacks, cell):
                     if target >= 0:
@@ -169,9 +171,8 @@ def _leave_marker(turn: Turn, step: int, departure: Bitboard) -> tuple[Bitboard,
     lines |= find_lines(turn, boards[OWN_MARKERS] | departure, departure)
     if may_claim or lines:
         return lines, True
-    return lines, turn.areas.cuts[window] and not stays_whole(
-        turn.areas, inside, inside ^ departure
-    )
+    may_split = turn.areas.cuts[window]
+    return lines, may_split and not stays_whole(turn.areas, inside, inside ^ departure)
 
 
 @kernel
@@ -277,6 +278,11 @@ def _record_step(turn: Turn, step: int, placed: int, best: Integers, landings: I
         merge_result(turn, landings[turn.steps[step, FIRST_LANDING]], rings, territory, lead)
 
 
+@inline_kernel
+def _record_quiet_move(turn: Turn, gains: Integers) -> None:
+    merge_result(turn, gains, int64(0), int64(0), LEAD_OFFSET + turn.steps[START, STACK_LEAD] + 1)
+
+
 @kernel
 def score_remote_stack(turn: Turn, cell: int, placed: int, deep: bool, best: Integers) -> bool:
     """Record a new stack whose only steps are quiet moves, or return False if it needs a search.
@@ -290,7 +296,7 @@ def score_remote_stack(turn: Turn, cell: int, placed: int, deep: bool, best: Int
     if eventful or may_cut(turn.areas, turn.insides[OWN_COLOR], cell):
         return False
     if can_move:
-        merge_result(turn, best, int64(0), int64(0), LEAD_OFFSET + start[STACK_LEAD] + 1)
+        _record_quiet_move(turn, best)
     return True
 
 
@@ -298,7 +304,7 @@ def score_remote_stack(turn: Turn, cell: int, placed: int, deep: bool, best: Int
 def search_stack(
     turn: Turn, placed: int, moves: bool, deep: bool, best: Integers, landings: Integers
 ) -> None:
-    """Implement `explore_stack` for the stack that `lift_stack` has prepared."""
+    """Implement `explore_stack` for the moving stack of `START`."""
     start = turn.steps[START]
     cell = start[CELL]
     cap, pruning = get_cap_height(start[PILE], start[HEIGHT]), turn.pruning
@@ -334,12 +340,13 @@ def search_stack(
                 if continues and current[DISTANCE] > exact_distance:
                     merge_max(turn.onward[current[CELL]], best)
                     continues = False
-                if ends and not (continues or may_claim):
-                    lead = LEAD_OFFSET + start[STACK_LEAD] + 1
-                    merge_result(turn, best, int64(0), int64(0), lead)
-                    continue
                 if not (ends or continues):
                     continue
+            if current[IS_QUIET] and not (continues or may_claim):
+                _record_quiet_move(turn, best)
+                if placed == 0:
+                    _record_quiet_move(turn, landings[current[CELL]])
+                continue
             _apply_step(turn, step, departure, lines, may_claim)
             continues &= (current[HEIGHT] > 0) & (current[PILE] & 3 == 0)
             continues = continues and turn.sight[current[CELL]] != 0
