@@ -265,7 +265,8 @@ def rollback(
 
     Rejects the champion and its descendants, and cancels jobs that use them. Self-play and training
     continue from the previous champion. To undo a rollback, promote the model again; its
-    descendants stay rejected. Rolling back the CPU champion keeps a champion that needs a GPU.
+    descendants stay rejected. Rolling back the CPU champion keeps a champion that needs a GPU, and
+    rolling back such a champion keeps the CPU champion unless that descends from it.
     """
     _change_champion(target, parse_config_name(config), None, title, as_json, yes=yes)
 

@@ -90,7 +90,10 @@ def _is_promotable(data: ClusterData, sha256: str) -> bool:
 
 def _has_cpu_title(data: ClusterData, name: str) -> bool:
     config = data.configs.get(name)
-    return config is not None and config.cpu_champion not in (None, config.champion)
+    if config is None:
+        return False
+    # A fast GPU model can hold both titles, and still be rolled back for only one.
+    return config.cpu_champion not in (None, config.champion) or bool(config.cpu_champion_before)
 
 
 def _can_take_cpu_title(data: ClusterData, sha256: str) -> bool:

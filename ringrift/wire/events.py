@@ -364,7 +364,7 @@ class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
 
 
 class CpuChampionChanged(Event, frozen=True, tag="CPU_CHAMPION_CHANGED"):
-    """A model became the CPU champion, while the champion needs a GPU."""
+    """A model became the CPU champion without also becoming the champion."""
 
     says: ClassVar = "{config} model {model:.8} is now CPU champion: {reason}"
     config: str

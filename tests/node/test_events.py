@@ -89,7 +89,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     checked = Ledger.bootstrap(NEWEST)
     small = checked.publish(5)
     checked.do(c.SetChampion(config=CONFIG, model=checked.publish(6), reason="better", by="n"))
-    checked.do(c.SetCpuChampion(config=CONFIG, model=small, previous=None, reason="small"))
+    checked.do(c.SetCpuChampion(config=CONFIG, model=small, previous=sha(6), reason="small"))
     checked.do(c.PassCheck(node="n", boot=1))
     checked.register(4)
     checked.do(c.FailCheck(node="n", boot=1, started_at_index=checked.state.index, error="noise"))

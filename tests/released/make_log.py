@@ -44,6 +44,7 @@ from tests.support.released.scenarios import (
     refills_fallback_and_frozen_matches,
     reusable_tokens_and_departures,
     rollback,
+    stored_titles,
     training_tracks,
     transfers,
 )
@@ -303,6 +304,14 @@ def build_format_17() -> list[Entry]:
     return log.entries
 
 
+def build_format_18() -> list[Entry]:
+    """Format 18: recorded tests, a withdrawn stand-in, and a CPU champion that became champion."""
+    log = Transcript(18)
+    log.set_voters("n")
+    stored_titles(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -362,5 +371,6 @@ if __name__ == "__main__":
         "format-16-cpu": build_format_16_cpu,
         "format-17": build_format_17,
         "format-17-titles": build_format_17_titles,
+        "format-18": build_format_18,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

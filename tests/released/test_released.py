@@ -326,6 +326,18 @@ def test_format_17_log_keeps_a_model_with_newer_lookahead_features(tmp_path: Pat
     assert state.digest() == "4a7be912c5dc89802e1ff2df71f9ee56dfb1dff02533d0cf80a7b66f958b71c6"
 
 
+def test_format_18_log_keeps_both_titles_and_their_tests(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-18", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    row = state.configs.rows[CONFIG]
+    assert row.champion == row.cpu_champion == "b" * 64
+    assert state.models.title_tests["b" * 64] == {"cpu-champion": "a" * 64}
+    assert state.digest() == "13522e5ca8eb278fb61c7d6593fd771fcbbb88af2591cb25eea4018e8d21dc73"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
@@ -347,6 +359,7 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
         "settings": 0, "panels": 0, "abandonments": 0, "tallies": 0, "failures": 0,
         "evidence_files": 0, "passed_checks": 0, "decided_tallies": 0, "cpu_histories": 0,
+        "title_tests": 0,
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5

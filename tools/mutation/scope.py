@@ -26,7 +26,9 @@ MODULES: Final = (
     "node/api/cpu_title.py",
     "node/net/endorsements.py",
     "node/pipeline/evaluation/candidates.py",
+    "node/pipeline/evaluation/challenges.py",
     "node/pipeline/models/cpu_champions.py",
+    "node/pipeline/models/titles.py",
     "node/state/titles.py",
     "wire/votes.py",
     # Rollouts and leases

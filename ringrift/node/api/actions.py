@@ -14,7 +14,7 @@ import msgspec
 
 from ringrift import builtin
 from ringrift.base.format import plural
-from ringrift.node.api.cpu_title import build_cpu_title_change
+from ringrift.node.api.cpu_title import build_cpu_title_change, describe_title_changes, find_holders
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.join_requests import SendQuery, query_join_request
 from ringrift.node.api.manual_transfer import build_manual_transfer
@@ -40,6 +40,7 @@ from ringrift.node.state.commands import AddWork, Command, CommandError
 from ringrift.node.state.results import Done, Queued, Refused, format_result_message
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import EvaluationWork, payload_kind
 from ringrift.train.base.header import read_lookahead_version
 from ringrift.wire import actions
@@ -263,6 +264,8 @@ class ActionHandler:
         if change := build_cpu_title_change(self.state(), request, by):
             command, holder = change
             await self._require_file(holder, "Use `ringrift promote` to choose another model")
+            if isinstance(command, commands.RollBack):
+                return await self._roll_back(command)
             return await self._submit(command)
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
@@ -270,26 +273,39 @@ class ActionHandler:
         if request.model is not None:
             model = resolve_model(state, config, request.model)
         else:
-            previous = state.models.champion_before(row)
-            model = None if previous is None else previous.sha256
+            model = state.find_restored_champion(config)
         if model is not None:
             await self._require_file(model, "Use `ringrift promote` to choose another model")
         if request.model is None and row.champion is not None and supported:
-            return await self._submit(
+            return await self._roll_back(
                 commands.RollBack(config=config, champion=row.champion, reason=reason, by=by)
             )
         if model is None:
             raise RequestError(409, f"{config} has no earlier champion to roll back to")
+        # A GPU model that replaces a small champion takes the CPU title only if that is requested.
+        takes_both = request.title == CPU_CHAMPION and state.features.stored_titles
         reply = await self._submit(
             commands.SetChampion(
                 config=config,
                 model=model,
                 reason=reason,
                 restart_lineage=supported or msgspec.UNSET,
+                title=CPU_CHAMPION if takes_both else msgspec.UNSET,
                 by=by,
             )
         )
         return reply if supported else ActionReply(reply.index, f"{reply.text}. {LABEL_ONLY}")
+
+    async def _roll_back(self, command: commands.RollBack) -> ActionReply:
+        """Submit a rollback, and report what happened to each title."""
+        before = find_holders(self.state(), command.config)
+        reply = await self._submit(command)
+        with self.clock.move_on_after(ACTION_TIMEOUT_S):
+            while self.state().index < reply.index:
+                await self.clock.sleep(POLL_INTERVAL_S)
+            changes = describe_title_changes(before, find_holders(self.state(), command.config))
+            return ActionReply(reply.index, f"{reply.text}. {changes}")
+        return reply
 
     async def _require_file(self, model: str, advice: str) -> None:
         """Raise `RequestError` unless an intact copy of a registered model can be fetched."""

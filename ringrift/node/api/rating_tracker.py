@@ -26,6 +26,7 @@ from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import list_holders
 from ringrift.train.stats.rating import RatingFit
 from ringrift.wire.views import ModelsView
 
@@ -191,7 +192,7 @@ def _is_endorsed(state: ClusterState, sha256: str | None) -> bool:
 def _summarize_champions(state: ClusterState) -> object:
     """Return a value that changes when a champion is replaced or endorsed."""
     return [
-        (row.champion, row.cpu_champion, _is_endorsed(state, row.champion))
+        (list_holders(state.configs, row.name), _is_endorsed(state, row.champion))
         for row in state.configs.rows.values()
     ]
 

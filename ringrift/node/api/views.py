@@ -567,7 +567,6 @@ def _build_config_view(
     waits_for: str | None,
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
-    before = state.models.champion_before(row)
     cpu_champion = find_cpu_champion(state, row)
     cpu_before = find_previous_cpu_champion(state, row)
     settings = observed.shares.settings
@@ -585,7 +584,7 @@ def _build_config_view(
         champion=row.champion,
         champion_rating=ratings.get(row.champion) if row.champion is not None else None,
         games_since_training=totals.games - row.games_fitted,
-        champion_before=None if before is None else before.sha256,
+        champion_before=state.find_restored_champion(row.name),
         share=observed.shares.views.get(row.name),
         stages=stages[row.name],
         new_rows=count_new_samples(state, row.name),

@@ -4,7 +4,7 @@ from typing import Final
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.evaluation.budget import may_start_match
-from ringrift.node.pipeline.evaluation.candidates import group_candidates
+from ringrift.node.pipeline.evaluation.challenges import list_queues
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
@@ -32,9 +32,11 @@ class BudgetTracker:
         if due:
             config = min(due, key=lambda name: self._due_at[name])
             self._due_at[config] = now + BUDGET_CHECK_INTERVAL_S
-            tested = (track[0] for track in group_candidates(state, config))
+            queues = list_queues(state, config)
+            tested = (it for queue in queues for it in queue.challengers[:1])
+            # A lead in the ratings needs no check here, because its match is queued immediately.
             self._delayed[config] = [
-                model.sha256 for model in tested if not may_start_match(state, model, settings)
+                it.model.sha256 for it in tested if not may_start_match(state, it, settings, {})
             ]
         return frozenset(sha256 for hashes in self._delayed.values() for sha256 in hashes)
 
@@ -42,17 +44,20 @@ class BudgetTracker:
 def build_candidate_views(
     state: ClusterState, observed: Observation, config: str
 ) -> tuple[PromotionTestView, ...]:
-    """Describe the models without a verdict, oldest first within each track."""
+    """Describe the models without a verdict, oldest first."""
     views: list[PromotionTestView] = []
-    for current, *newer in group_candidates(state, config):
-        views.append(_build_view(current, *_explain_test(state, observed, current)))
-        text = f"waits for the verdict on generation {current.generation}"
-        for model in newer:
-            if model.matches or state.panels.find_open(model.sha256) is not None:
-                views.append(_build_view(model, *_explain_test(state, observed, model)))
-            else:
-                views.append(_build_view(model, "behind", text))
-    return tuple(views)
+    for challengers, skipped in list_queues(state, config):
+        models = [it.model for it in challengers]
+        for model in models:
+            explanation = _explain_test(state, observed, model)
+            if model is not models[0] and explanation[0] not in ("playing", "queued"):
+                explanation = (
+                    "behind",
+                    f"waits for the verdict on generation {models[0].generation}",
+                )
+            views.append(_build_view(model, *explanation))
+        views += [_build_view(model, "behind", f"will be skipped: {why}") for model, why in skipped]
+    return tuple(sorted(views, key=lambda view: view.generation))
 
 
 def _build_view(model: Model, state: PromotionTestState, text: str) -> PromotionTestView:

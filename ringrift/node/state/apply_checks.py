@@ -21,7 +21,7 @@ from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.passed_checks import PassedCheck
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.titles import list_titles
+from ringrift.node.state.titles import get_titles, list_holders
 from ringrift.node.state.work import Item
 from ringrift.wire.events import AnyEvent, CandidateReopened, CheckFailed, NodeReleased
 
@@ -112,14 +112,16 @@ def _reject_models(
 ) -> tuple[AnyEvent, ...]:
     """Reject the models that a node trained and their descendants, unless they were promoted."""
     row = tables.configs.rows[config]
-    titles = list_titles(tables.configs, config)
+    titles = get_titles(tables.configs, config).values()
     champions = {it for title in titles for it in (title.holder, *title.former)}
+    untested = {it for title in titles for it in title.untested}
     recent = takewhile(lambda model: model.index > since, tables.models.newest_first(config))
     rejected: set[str] = set()
     for model in reversed(list(recent)):
         has_trained = (model.maker == node and model.item != 0) or model.item in resumed
         is_suspect = has_trained or model.parent in rejected
-        if is_suspect and not model.promoted and model.sha256 not in champions:
+        is_promoted = model.promoted or model.sha256 in champions
+        if is_suspect and (not is_promoted or model.sha256 in untested):
             rejected.add(model.sha256)
     if not rejected:
         return ()
@@ -163,7 +165,7 @@ def _can_reopen(tables: Tables, model: Model) -> bool:
     return (
         verdict is not None
         and verdict.decision == "rejected"
-        and verdict.against in (row.champion, row.cpu_champion)
+        and verdict.against in (row.champion, *list_holders(tables.configs, model.config))
         and not model.rolled_back
         and not verdict.archived
         and bool(model.holders)

@@ -14,6 +14,7 @@ from ringrift.node.state.queue import Failure
 from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.node.state.titles import fill_cpu_titles
 from ringrift.node.state.tokens import Token, TokenUse
 from ringrift.wire.events import (
     AnyEvent,
@@ -220,8 +221,11 @@ def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) 
         return Effect(Refused.of("nodes_outdated", nodes=", ".join(blocking[:5])))
     if command.format > formats.NEWEST:
         raise formats.FormatError(command.format)
-    needs_repair = tables.parameters.current.format < formats.CHECKED_REPORTS <= command.format
+    before = tables.parameters.current.format
+    needs_repair = before < formats.CHECKED_REPORTS <= command.format
     raised = tables.parameters.raise_format(command.format)
+    if before < formats.STORED_TITLES <= command.format:
+        fill_cpu_titles(tables)
     repaired = repair_state(tables, position) if needs_repair else None
     return raised if repaired is None else Effect(repaired.result, raised.events + repaired.events)
 

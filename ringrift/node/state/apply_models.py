@@ -10,15 +10,25 @@ from ringrift.node.state.apply_panels import (
     remove_obsolete_tests,
     validate_certificate,
 )
-from ringrift.node.state.files import FORMER_CHAMPIONS
-from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS, TITLES
-from ringrift.node.state.messages import Message
+from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS
+from ringrift.node.state.messages import Message, Text
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
-from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, Title, get_title, set_title
+from ringrift.node.state.titles import (
+    CHAMPION,
+    CPU_CHAMPION,
+    Titles,
+    get_title,
+    get_titles,
+    needs_gpu,
+    plan_rollback,
+    replace_holder,
+    set_title,
+    stores_titles,
+    withdraw_holders,
+)
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
-from ringrift.wire.actions import TitleName
 from ringrift.wire.events import (
     AnyEvent,
     CandidateSkipped,
@@ -30,8 +40,6 @@ from ringrift.wire.events import (
     PromotionConsensusApproved,
     PromotionRejected,
 )
-
-_HISTORY_SINCE: dict[TitleName, int] = {CHAMPION: SAFE_OPERATIONS, CPU_CHAMPION: TITLES}
 
 
 def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition) -> Effect:
@@ -54,32 +62,58 @@ def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition
     )
 
 
+def start_test(tables: Tables, command: c.StartTest, position: LogPosition) -> Effect:
+    model = command.model
+    if (refused := _validate_candidate(tables, command.config, model)) is not None:
+        return Effect(refused)
+    if get_title(tables.configs, command.config, command.title).holder != command.holder:
+        return Effect(Refused.of("verdict_outdated", model=model[:12]))
+    tests = tables.models.title_tests
+    tests[model] = {**tests.get(model, {}), command.title: command.holder}
+    return Effect(Done.of("test_started", model=model[:12], title=command.title))
+
+
 def set_cpu_champion(tables: Tables, command: c.SetCpuChampion, position: LogPosition) -> Effect:
     config, model = command.config, command.model
-    row = tables.configs.rows.get(config)
-    if row is None:
+    if config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=config))
-    if (row.cpu_champion or None) != command.previous:
+    title = get_title(tables.configs, config, CPU_CHAMPION)
+    if title.holder != command.previous:
         return Effect(Refused.of("cpu_champion_outdated", config=config))
     if model is not None and (refused := validate_usable_model(tables, config, model)):
         return Effect(refused)
+    is_untested = False
     if model is not None and (verdict := command.verdict):
         if refused := validate_certificate(tables, model, verdict):
             return Effect(refused)
-        end_abandonments(tables, config)
-    return _change_cpu_champion(tables, config, model, command.reason, position)
+        if verdict.evidence or not stores_titles(tables):
+            end_abandonments(tables, config)
+    elif model is not None and stores_titles(tables):
+        has_won = model in title.former or tables.models.rows[model].promoted
+        is_untested = model in title.untested or not has_won
+    replace_holder(tables, config, CPU_CHAMPION, model, is_untested=is_untested)
+    return _report_cpu_champion(tables, config, model, command.reason, position)
 
 
-def _change_cpu_champion(
+def _report_cpu_champion(
     tables: Tables, config: str, model: str | None, reason: str, position: LogPosition
 ) -> Effect:
-    _replace_holder(tables, config, CPU_CHAMPION, model)
     cancelled = remove_obsolete_tests(tables, config, position)
     done = Done.of("cpu_champion_changed", config=config)
     if model is None:
         return Effect(done, cancelled)
     event = CpuChampionChanged(config=config, model=model, reason=reason)
     return Effect(done, (event, *cancelled))
+
+
+def _replace_champion(
+    tables: Tables, config: str, model: str | None, *, takes_cpu_title: bool = False
+) -> None:
+    """Set the champion. One that needs no GPU, or none at all, also replaces the CPU champion."""
+    replace_holder(tables, config, CHAMPION, model)
+    is_small = model is None or not needs_gpu(tables, tables.models.rows[model])
+    if stores_titles(tables) and (is_small or takes_cpu_title):
+        replace_holder(tables, config, CPU_CHAMPION, model)
 
 
 def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect:
@@ -94,7 +128,10 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
         return Effect(refused)
     model = tables.models.set_verdict(command.model, verdict)
     keep_tallies(tables, command.model, verdict, position)
-    _replace_holder(tables, command.config, CHAMPION, command.model)
+    tests = tables.models.title_tests.get(command.model, {})
+    holder = get_title(tables.configs, command.config, CPU_CHAMPION).holder
+    has_beaten_both = holder is not None and tests.get(CPU_CHAMPION) == holder == row.champion
+    _replace_champion(tables, command.config, command.model, takes_cpu_title=has_beaten_both)
     cancelled = remove_obsolete_tests(tables, command.config, position)
     restarts = _needs_lineage_restart(tables, model)
     restarted = _restart_lineage(tables, model, position) if restarts else ()
@@ -163,16 +200,19 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
     refused = None if model is None else validate_model(tables, config, model)
     if refused is not None:
         return Effect(refused)
-    if command.title:
+    champion = tables.models.rows.get(row.champion or "")
+    is_shared = stores_titles(tables) and (champion is None or not needs_gpu(tables, champion))
+    if command.title and not is_shared:
         if model is not None and tables.models.rows[model].rolled_back:
             tables.models.set_verdict(model, Verdict("undecided", row.champion, (), reason))
-        return _change_cpu_champion(tables, config, model, reason, position)
+        replace_holder(tables, config, CPU_CHAMPION, model)
+        return _report_cpu_champion(tables, config, model, reason, position)
     if row.champion == model:
         if model is not None and command.restart_lineage:
             restarted = _restart_lineage(tables, tables.models.rows[model], position)
             return Effect(Done.of("lineage_restarted", config=config, model=model[:12]), restarted)
         return Effect(Done.of("champion_unchanged", config=config))
-    _replace_holder(tables, config, CHAMPION, model)
+    _replace_champion(tables, config, model, takes_cpu_title=bool(command.title))
     if model is None:
         return Effect(
             Done.of("champion_cleared", config=config),
@@ -202,40 +242,50 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
         if refused := validate_usable_model(tables, config, command.restored or ""):
             return Effect(refused)
         previous = tables.models.rows[command.restored or ""]
-    restored = None if previous is None else previous.sha256
     stored = tables.parameters.store(
         Message.of("rollback_reason", model=champion[:12], reason=command.reason)
     )
-    stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
-    rejected = _find_models_to_reject(tables, tables.models.rows[champion], previous)
-    if name == CPU_CHAMPION:
-        rejected -= {row.champion}
-        # A later rollback of the champion must not restore a model that this one rejects.
-        other = _without_former(get_title(tables.configs, config, CHAMPION), rejected)
-        set_title(tables.configs, config, CHAMPION, other)
-    title = _without_former(get_title(tables.configs, config, name), rejected)
-    former = list(title.former)
-    while former and former.pop() != restored:
-        pass
-    rolled_back = (*title.rolled_back, champion)[-FORMER_CHAMPIONS:]
-    set_title(tables.configs, config, name, Title(restored, tuple(former), rolled_back))
+    stored = c.truncate_reason(stored) if isinstance(stored, str) else stored
+    rejected, titles = plan_rollback(tables, tables.models.rows[champion], name, previous)
+    moved = _store_titles(tables, config, titles, stored)
+    restored = titles[name].holder
     verdict = Verdict("rejected", restored, (), stored, rolled_back=True)
     events: list[AnyEvent] = [
         ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
         *withdraw_models(tables, config, rejected, verdict, position),
     ]
     details = {"model": champion[:12], "rejected": len(rejected), "config": config}
-    if previous is None:
+    if restored is None:
         done = Done.of("first_promotion_rolled_back", **details)
-        events.append(ChampionLost(config=config, reason=reason))
     elif name == CPU_CHAMPION:
-        done = Done.of("cpu_champion_rolled_back", restored=previous.sha256[:12], **details)
-        events.append(CpuChampionChanged(config=config, model=previous.sha256, reason=reason))
+        done = Done.of("cpu_champion_rolled_back", restored=restored[:12], **details)
     else:
-        done = Done.of("rolled_back", restored=previous.sha256[:12], **details)
-        events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
-        events += _restart_lineage(tables, previous, position)
-    return Effect(done, tuple(events))
+        done = Done.of("rolled_back", restored=restored[:12], **details)
+        moved += _restart_lineage(tables, tables.models.rows[restored], position)
+    return Effect(done, (*events, *moved))
+
+
+def _store_titles(tables: Tables, config: str, titles: Titles, stored: Text) -> list[AnyEvent]:
+    """Store the titles that remain after a rollback or withdrawal, and report their new holders."""
+    reason = str(stored)
+    before = get_titles(tables.configs, config)
+    for name, title in titles.items():
+        set_title(tables.configs, config, name, title)
+    champion = titles[CHAMPION].holder
+    served = titles[CPU_CHAMPION].holder
+    events: list[AnyEvent] = []
+    if champion != before[CHAMPION].holder:
+        if champion is None:
+            return [ChampionLost(config=config, reason=reason)]
+        events.append(ModelPromoted(config=config, model=champion, reason=reason))
+        # A CPU champion that takes this title may have been waiting for its test.
+        if stores_titles(tables) and tables.models.rows[champion].verdict is None:
+            tables.models.set_verdict(champion, Verdict("promoted", None, (), stored))
+        if served == champion:
+            return events
+    if served is not None and served != before[CPU_CHAMPION].holder:
+        events.append(CpuChampionChanged(config=config, model=served, reason=reason))
+    return events
 
 
 def withdraw_models(
@@ -244,33 +294,23 @@ def withdraw_models(
     """Give models a rolled-back verdict, and stop all work that uses them."""
     for sha256 in sorted(rejected):
         tables.models.set_verdict(sha256, verdict)
+    titles = get_titles(tables.configs, config)
+    if stores_titles(tables):
+        titles = withdraw_holders(tables, titles, rejected)
+    elif titles[CPU_CHAMPION].holder in rejected:
+        titles[CPU_CHAMPION] = titles[CPU_CHAMPION]._replace(holder=None)
+    moved = _store_titles(tables, config, titles, verdict.reason)
     row = tables.configs.rows[config]
     tables.configs.rows[config] = replace(
         row,
         generator=None if row.generator in rejected else row.generator,
         cpu_generator=UNSET if row.cpu_generator in rejected else row.cpu_generator,
-        cpu_champion=UNSET if row.cpu_champion in rejected else row.cpu_champion,
         training_reset=position.index,
     )
     live = (*tables.work.pending(), *tables.work.claimed())
     dependent = (item for item in live if _uses_any_model(item, rejected))
     cancelled = tables.work.cancel_all(dependent, position.at_ms)
-    return (*cancelled, *remove_obsolete_tests(tables, config, position))
-
-
-def _find_models_to_reject(tables: Tables, champion: Model, previous: Model | None) -> set[str]:
-    """Return the champion and its descendants, except the lineage of the restored champion."""
-    restored_generation = 0 if previous is None else previous.generation
-    rejected = {champion.sha256}
-    for model in tables.models.for_config(champion.config):
-        if model.parent in rejected and model.generation > restored_generation:
-            rejected.add(model.sha256)
-    # When a former champion was promoted a second time, its first promotion remains valid.
-    if previous is not None and champion.generation < restored_generation and champion.promoted:
-        assert champion.verdict is not None
-        if champion.verdict.against != previous.sha256:
-            rejected.remove(champion.sha256)
-    return rejected
+    return (*moved, *cancelled, *remove_obsolete_tests(tables, config, position))
 
 
 def _uses_any_model(item: Item, models: set[str]) -> bool:
@@ -285,20 +325,6 @@ def _uses_any_model(item: Item, models: set[str]) -> bool:
             return source in models
         case EvaluationWork(candidate=candidate, opponent=opponent):
             return candidate in models or opponent in models
-
-
-def _without_former(title: Title, models: set[str]) -> Title:
-    return title._replace(former=tuple(it for it in title.former if it not in models))
-
-
-def _replace_holder(tables: Tables, config: str, name: TitleName, model: str | None) -> None:
-    """Set a title's holder, and remember the previous holder for a rollback."""
-    holder, former, rolled_back = get_title(tables.configs, config, name)
-    if holder is not None and tables.parameters.current.format >= _HISTORY_SINCE[name]:
-        former = (*former, holder)
-    if name == CPU_CHAMPION and model is None:
-        former = ()  # The champion holds this title again, and its history is the newer one.
-    set_title(tables.configs, config, name, Title(model, former, rolled_back))
 
 
 def _restart_lineage(

@@ -16,7 +16,7 @@ from ringrift.node.state.panels import Abandonments, OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
 from ringrift.node.state.tallies import DecidedTest, Tally, UncertifiedTest
-from ringrift.node.state.titles import list_titles
+from ringrift.node.state.titles import list_holders
 from ringrift.node.state.work import (
     RATING_PREFIX,
     EqualTimeOutcome,
@@ -352,8 +352,8 @@ def spend_tests(tables: Tables, config: str, holder: str | None, tests: int) -> 
     )
     others: dict[str, int] = {}
     if tables.parameters.current.format >= formats.TITLES:
-        for other in (title.holder for title in list_titles(tables.configs, config)):
-            if other and other != holder and (spent := panels.count_spent_tests(config, other)):
+        for other in list_holders(tables.configs, config):
+            if other != holder and (spent := panels.count_spent_tests(config, other)):
                 others[other] = spent
     panels.abandonments[config] = replace(
         row,
@@ -365,9 +365,9 @@ def spend_tests(tables: Tables, config: str, holder: str | None, tests: int) -> 
 
 def is_title_holder(tables: Tables, config: str, model: str | None) -> bool:
     """Return whether a panel may test against `model`, which is None before the first champion."""
-    row = tables.configs.rows[config]
     has_cpu_panels = tables.parameters.current.format >= formats.TITLES
-    return model == row.champion or (has_cpu_panels and model == row.cpu_champion)
+    is_champion = model == tables.configs.rows[config].champion
+    return is_champion or (has_cpu_panels and model in list_holders(tables.configs, config))
 
 
 def _fall_back(tables: Tables, panel: Panel) -> None:
@@ -432,8 +432,7 @@ def remove_obsolete_tests(
 ) -> tuple[AnyEvent, ...]:
     """Remove the panels and tallies whose candidate has a verdict or whose champion has changed."""
     events: list[AnyEvent] = []
-    row = tables.configs.rows[config]
-    champion = row.champion
+    holders = (tables.configs.rows[config].champion, *list_holders(tables.configs, config))
     for candidate, panel in sorted(tables.panels.rows.items()):
         is_decided = tables.models.rows[candidate].verdict is not None
         is_current = is_title_holder(tables, config, panel.terms.champion)
@@ -450,7 +449,7 @@ def remove_obsolete_tests(
                 end_abandonments(tables, config)
     for candidate, test in sorted(tables.tallies.rows.items()):
         model = tables.models.rows[candidate]
-        is_current = test.champion in (champion, row.cpu_champion)
+        is_current = test.champion in holders
         if model.config == config and (model.verdict is not None or not is_current):
             tables.tallies.discard(candidate)
     return tuple(events)

@@ -14,6 +14,7 @@ from ringrift.node.state.models import MAX_MODELS, Imported, Model
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.node.state.titles import CPU_CHAMPION, get_title, list_holders
 from ringrift.node.state.work import (
     EqualTime,
     EqualTimeOutcome,
@@ -140,11 +141,11 @@ def _record_match(
     if isinstance(work.simulations, EqualTime):
         outcome = EqualTimeOutcome(*astuple(outcome))
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
-    row = tables.configs.rows[item.config]
     # A candidate has one tally, so a match against the other title holder is not added to it.
     test = tables.tallies.rows.get(work.candidate)
-    is_other = bool(row.cpu_champion) and test is not None and test.champion != work.match_key
-    is_test = work.match_key in (row.champion, row.cpu_champion) and not is_other
+    has_cpu_title = get_title(tables.configs, item.config, CPU_CHAMPION).holder is not None
+    is_other = has_cpu_title and test is not None and test.champion != work.match_key
+    is_test = work.match_key in list_holders(tables.configs, item.config) and not is_other
     if recorded and is_test and tables.parameters.current.format >= PANEL_REFILLS:
         assert item.claim is not None, item
         tables.tallies.add(work.candidate, work.opponent, item.claim.node, outcome.histogram)

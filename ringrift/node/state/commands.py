@@ -34,6 +34,7 @@ from ringrift.node.state.work import (
     Outcome,
     Payload,
 )
+from ringrift.wire.actions import TitleName
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
@@ -239,11 +240,11 @@ class SetChampion(Operation, frozen=True, tag="set_champion"):
 class RollBack(Operation, frozen=True, tag="roll_back"):
     """Undo the promotion of `champion`, and reject it and its descendants.
 
-    The previous champion becomes the champion, self-play model and training parent. Refused if
-    `champion` has been replaced in the meantime.
+    The champion that `titles.py` restores is also the self-play model and training parent. Refused
+    if `champion` has been replaced in the meantime.
 
     `title` selects the CPU champion instead (format 17). The proposer then names the model to be
-    `restored`, because the state machine does not know which former champions need a GPU.
+    `restored`, because that title's history is incomplete before format 18.
     """
 
     config: ConfigName
@@ -561,8 +562,9 @@ class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
 class SetCpuChampion(CommandBase, frozen=True, tag="set_cpu_champion"):
     """Replace the CPU champion, which must still be `previous`. None clears it (format 16).
 
-    If a panel tested the model, `verdict` has its certificate (format 17). The verdict is not
-    stored, because the model remains a candidate for champion.
+    If a panel tested the model, `verdict` has its certificate (format 17). From format 18, every
+    winner has a verdict, and a model without one is appointed. The verdict is not stored, because
+    the model remains a candidate for champion.
     """
 
     config: ConfigName
@@ -572,8 +574,17 @@ class SetCpuChampion(CommandBase, frozen=True, tag="set_cpu_champion"):
     verdict: Verdict | UnsetType = UNSET
 
 
+class StartTest(CommandBase, frozen=True, tag="start_test"):
+    """Record that `model` is tested for `title`, which `holder` must still have (format 18)."""
+
+    config: ConfigName
+    model: Sha256
+    title: TitleName
+    holder: Sha256 | None
+
+
 class Promote(CommandBase, frozen=True, tag="promote"):
-    """Promote `model` to champion.
+    """Promote `model` to champion. `titles.py` describes when it also takes the CPU title.
 
     Refused unless `verdict.against` is the current champion, or if the model has an open panel and
     the verdict lacks a valid certificate.
@@ -777,6 +788,7 @@ Command = (
     | PassCheck
     | FailCheck
     | SetCpuChampion
+    | StartTest
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

@@ -90,6 +90,9 @@ class Features:
     undecided_openings = Feature(f.UNDECIDED_OPENINGS)
     lookahead_version_2 = Feature(f.LOOKAHEAD_VERSION_2)
 
+    # Format 18.
+    stored_titles = Feature(f.STORED_TITLES)
+
     is_newest = Feature(f.NEWEST)
 
     def __init__(self, state_format: int = 1) -> None:

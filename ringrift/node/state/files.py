@@ -13,7 +13,7 @@ import msgspec
 from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
 from ringrift.node.state.models import ConfigRow, Model, is_trusted
 from ringrift.node.state.tables import Tables
-from ringrift.node.state.titles import list_titles
+from ringrift.node.state.titles import get_titles
 from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 
 FileKind = Literal["shard", "network", "optimiser", "evidence"]
@@ -56,7 +56,7 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         spare = _list_spare_parents(tables, row) or tables.models.for_config(name)[-SPARE_PARENTS:]
         kept = [*undecided, *spare, *champions[-1:]]
         resumable |= dict.fromkeys(model.sha256 for model in kept)
-        titles = list_titles(tables.configs, name)
+        titles = get_titles(tables.configs, name).values()
         resumable |= dict.fromkeys(title.holder for title in titles if title.holder)
         weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])

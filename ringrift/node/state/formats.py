@@ -181,7 +181,10 @@ TARGET_ENTROPY = 17
 BUILTIN_OPPONENT = 17
 """Every node can play a match against its built-in model, without an import."""
 
-NEWEST = 17
+STORED_TITLES = 18
+"""Both titles have a holder at all times, and each test records its title."""
+
+NEWEST = 18
 """The newest format that this version supports."""
 
 RELEASED = (1, 9, 14, 15, 16, 17)
@@ -297,6 +300,8 @@ SINCE: dict[str, int] = {
     "TrainingOutcome.track=None": TARGET_ENTROPY,
     "ShardFacts.cost_ms": SHARD_COSTS,
     "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
+    "StartTest": STORED_TITLES,
+    "title_tests": STORED_TITLES,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

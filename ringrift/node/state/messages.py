@@ -202,6 +202,7 @@ TEMPLATES: Final[dict[str, str]] = {
     ),
     "task_not_retryable": "Work item {item} belongs to a panel, which continues without it.",
     "task_result_invalid": "The results do not match the tasks of the stage.",
+    "test_started": "{model} is tested for the title {title}",
     "timing_changed": "the timing profile is now {timing}",
     "timing_unchanged": "the timing profile is already {timing}",
     "token_absent": "token {token} does not exist",

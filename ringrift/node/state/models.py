@@ -25,6 +25,7 @@ from ringrift.node.state.work import (
     EvaluationOutcome,
     TrainingOutcome,
 )
+from ringrift.wire.actions import TitleName
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.events import (
     AnyEvent,
@@ -44,6 +45,8 @@ MAX_MATCHES = 64
 Line = Annotated[str, msgspec.Meta(max_length=200)]
 Decision = Literal["promoted", "rejected", "undecided"]
 Status = Literal["candidate", "generator", "champion", "rejected", "retired"]
+TitleTests = dict[TitleName, Sha256 | None]
+"""The titles for which a model has been tested, each with its holder at the time (format 18)."""
 
 
 class Check(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -276,6 +279,7 @@ class Models:
     def __init__(self) -> None:
         self.rows: Table[str, Model] = Table("models")
         self.evidence_files: Table[str, EvidenceFile] = Table("evidence_files")
+        self.title_tests: Table[str, TitleTests] = Table("title_tests")
         self._by_config: dict[str, list[tuple[int, str]]] = {}
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
         self._imported: dict[str, list[tuple[int, str]]] = {}
@@ -403,6 +407,8 @@ class Models:
             self._imported[model.config].remove((model.generation, sha256))
         if model.provenance.state is not None:
             self._by_optimizer_state.pop(model.provenance.state, None)
+        if sha256 in self.title_tests:
+            del self.title_tests[sha256]
         del self.rows[sha256]
         return True
 
@@ -486,7 +492,8 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         cpu_generator: The self-play model of nodes without a GPU, if `generator` needs a GPU.
 
     Added in format 16:
-        cpu_champion: The best model that runs on a CPU, if `champion` needs a GPU.
+        cpu_champion: The best model that runs on a CPU. Before format 18, it is set only while
+            `champion` needs a GPU. Read it through `titles.py`.
 
     Do not add a field. With 16 fields, msgspec encodes every row with a longer header, which
     changes the digest of released formats.
@@ -518,10 +525,15 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class TitleHistory(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The CPU title's counterpart of `former_champions` and `rolled_back` (format 17)."""
+    """The CPU title's counterpart of `former_champions` and `rolled_back` (format 17).
+
+    Attributes:
+        untested: The holders that were appointed to replace a lost one (format 18).
+    """
 
     former: tuple[Sha256, ...] = ()
     rolled_back: tuple[Sha256, ...] = ()
+    untested: tuple[Sha256, ...] | UnsetType = UNSET
 
 
 class Configs:

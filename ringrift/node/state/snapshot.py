@@ -21,7 +21,7 @@ from ringrift.node.state import tables as checks
 from ringrift.node.state.audit import AuditLine
 from ringrift.node.state.failures import FailureStreak
 from ringrift.node.state.members import Member
-from ringrift.node.state.models import ConfigRow, EvidenceFile, Model, TitleHistory
+from ringrift.node.state.models import ConfigRow, EvidenceFile, Model, TitleHistory, TitleTests
 from ringrift.node.state.oversized_rows import decode_oversized_row
 from ringrift.node.state.panels import Abandonments, Panel
 from ringrift.node.state.parameters import ClusterParameters
@@ -62,6 +62,7 @@ _ROW_TYPES: dict[str, Any] = {
     "passed_checks": tuple[str, PassedCheck],
     "decided_tallies": tuple[str, DecidedTest],
     "cpu_histories": tuple[str, TitleHistory],
+    "title_tests": tuple[str, TitleTests],
 }
 """Row types in snapshot order. A table precedes the tables that refer to it."""
 
@@ -140,6 +141,7 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.passed_checks.rows,
         tables.tallies.decided,
         tables.configs.cpu_histories,
+        tables.models.title_tests,
     )
     return {table.name: table for table in ordered}
 

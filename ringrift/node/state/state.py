@@ -12,6 +12,7 @@ Rows are immutable, but tables can change at any `await`. Commonly read attribut
     state.work.pending(), .claimed()  Unfinished items
     state.models.rows[sha256]         Model: training metrics, matches, verdict
     state.models.for_config(config)   Models, oldest first
+    state.models.title_tests[sha256]  The titles for which a model was tested, with their holders
     state.panels.rows[sha256]         Panel: the members, stages and votes for a candidate
     state.tallies.rows[sha256]        UncertifiedTest: each node's results for a candidate
     state.failures.rows[id]           A node's consecutive job failures, by kind
@@ -42,6 +43,7 @@ from ringrift.node.state import (
     apply_results,
     apply_work,
     files,
+    titles,
 )
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
@@ -115,6 +117,7 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.CompactModels: apply_evidence.compact_models,
     c.ReportFiles: apply_files.report_files,
     c.SetGenerator: apply_models.set_generator,
+    c.StartTest: apply_models.start_test,
     c.Promote: apply_models.promote,
     c.Reject: apply_models.reject,
     c.SetChampion: apply_models.set_champion,
@@ -406,6 +409,20 @@ class ClusterState:
             return test.tallies
         evidence = model.verdict.evidence
         return apply_panels.tally_evidence(evidence) if evidence else ()
+
+    def needs_gpu(self, model: Model) -> bool:
+        """Return whether only GPU nodes should play a model."""
+        return titles.needs_gpu(self._tables, model)
+
+    def find_restored_champion(self, config: str) -> str | None:
+        """Return the model that a rollback of the champion would put in its place, if any."""
+        row = self.configs.rows[config]
+        previous = self.models.champion_before(row)
+        if row.champion is None:
+            return None if previous is None else previous.sha256
+        champion = self.models.rows[row.champion]
+        rollback = titles.plan_rollback(self._tables, champion, titles.CHAMPION, previous)
+        return rollback.titles[titles.CHAMPION].holder
 
     def model_status(self, model: Model) -> Status:
         """Return a model's status. "champion" takes precedence over "generator".

@@ -135,6 +135,7 @@ def check_tables(tables: Tables, index: int) -> None:
     for candidate in (*tables.panels.rows, *tables.tallies.rows):
         model = tables.models.rows.get(candidate)
         assert model is not None and model.verdict is None, candidate
+    assert tables.models.title_tests.keys() <= tables.models.rows.keys()
     assert tables.failures.rows.keys() <= tables.members.rows.keys()
     assert tables.passed_checks.rows.keys() <= tables.members.rows.keys()
     assert len(tables.tallies.decided) <= MAX_DECIDED_TESTS

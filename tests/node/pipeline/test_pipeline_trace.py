@@ -11,6 +11,7 @@ from pathlib import Path
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster import expiry
+from ringrift.node.pipeline.evaluation import candidates
 from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -120,6 +121,8 @@ def describe(command: c.Command) -> str:
             return f"match of {format_player(one)} against {format_player(other)}{offset}"
         case c.AddWork(payload=SelfplayWork(games=games)):
             return f"{games} self-play games"
+        case c.StartTest(model=model, title=title):
+            return f"test of {format_player(model)} for {title}"
         case c.SetGenerator(model=model, reason=reason):
             return f"self-play model {format_player(model)}: {reason}"
         case c.Promote(model=model, verdict=verdict) | c.Reject(model=model, verdict=verdict):
@@ -128,7 +131,8 @@ def describe(command: c.Command) -> str:
             return type(command).__name__
 
 
-def test_pipeline_matches_the_golden_trace() -> None:
+def test_pipeline_matches_the_golden_trace(monkeypatch) -> None:
+    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 240)  # Keeps the trace short.
     node = StandaloneNode()
     for tick in range(1, 21):
         node.lines.append(f"tick {tick}")
@@ -145,7 +149,7 @@ def assert_matches_golden(node: StandaloneNode, name: str) -> None:
     assert trace == (GOLDEN / name).read_text(encoding="utf-8")
 
 
-def test_busy_node_finishes_the_tests_that_are_not_outdated() -> None:
+def test_busy_node_finishes_each_test_and_then_tests_the_newest_model() -> None:
     """One model is trained per chunk. Each candidate starts badly and then wins."""
     node = StandaloneNode()
     ledger = node.ledger

@@ -18,7 +18,7 @@ from ringrift.node.data.transfer import locate_blob
 from ringrift.node.net import credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.pipeline.evaluation import evidence
-from ringrift.node.pipeline.evaluation.matches import build_champion_test
+from ringrift.node.pipeline.evaluation.matches import Challenge, build_title_test
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.training.retirement import compact_models
 from ringrift.node.services.evidence import Endorser, EvidenceWriter
@@ -261,7 +261,8 @@ def test_error_budget_against_a_restored_champion_is_unchanged(aged: Cluster) ->
     def compute_error() -> float:
         current = aged.state.configs.rows[CONFIG].champion
         aged.do(c.SetChampion(config=CONFIG, model=aged.first, reason="again", by="n"))
-        error = build_champion_test(aged.state, aged.state.models.rows[candidate], aged.first).error
+        challenge = Challenge(aged.state.models.rows[candidate], "champion", aged.first)
+        error = build_title_test(aged.state, challenge).error
         aged.do(c.SetChampion(config=CONFIG, model=current, reason="back", by="n"))
         return error
 

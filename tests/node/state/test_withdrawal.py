@@ -4,10 +4,9 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.models.cpu_champions import find_previous_cpu_champion
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
-from ringrift.node.state.titles import CPU_CHAMPION
+from ringrift.node.state.titles import CPU_CHAMPION, get_title
 from ringrift.node.state.work import EvaluationWork, TransferWork
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -78,7 +77,7 @@ def test_rollback_cancels_only_work_that_uses_a_rejected_model(ledger, use, mode
 @pytest.mark.parametrize("model", [FIRST, SECOND], ids=["rejected", "unrelated"])
 def test_rollback_stops_self_play_only_with_a_rejected_model(ledger, model):
     ledger.do(c.SetGenerator(config=CONFIG, model=model, cpu_model=model, reason="test"))
-    ledger.do(c.SetCpuChampion(config=CONFIG, model=model, previous=None, reason="test"))
+    ledger.do(c.SetCpuChampion(config=CONFIG, model=model, previous=FIRST, reason="test"))
     item = ledger.add()
     ledger.claim()
     roll_back(ledger, FIRST)
@@ -262,7 +261,7 @@ def test_node_is_blamed_only_for_a_test_that_it_was_free_to_claim(
 
 def test_cpu_title_never_returns_to_a_rolled_back_holder(ledger):
     for model in (SECOND, FIRST, THIRD):
-        crown(ledger, model, title=CPU_CHAMPION)
+        crown(ledger, model)
+    crown(ledger, FIRST)
     roll_back(ledger, FIRST)
-    row = ledger.state.configs.rows[CONFIG]
-    assert find_previous_cpu_champion(ledger.state, row).sha256 == SECOND
+    assert get_title(ledger.state.configs, CONFIG, CPU_CHAMPION)[:2] == (THIRD, (SECOND,))

@@ -889,6 +889,32 @@ def known_answer_checks(log: Transcript) -> None:
     log.do(c.FailCheck(node="m", boot=1, started_at_index=0, error="E"))
 
 
+@since(18)
+def stored_titles(log: Transcript) -> None:
+    def start(model: str, title: str, holder: str | None) -> None:
+        log.do(c.StartTest(config=CONFIG, model=model, title=title, holder=holder))
+
+    large, stand_in = sha(7), sha(8)
+    publish(log, A)
+    start(A, "champion", None)
+    log.do(promote(A, against=None))
+    start(A, "champion", A)
+    item = log.add(training((sha(1),)).with_track("gpu"))
+    log.do(c.CompleteWork(item=item, claim=log.claim().claim, outcome=training_outcome(large)))
+    start(large, "champion", B)
+    start(large, "champion", A)
+    log.do(promote(large, against=A))
+    publish(log, B, parent=A)
+    start(B, "cpu-champion", A)
+    verdict = promote(B, against=A).verdict
+    log.do(c.SetCpuChampion(config=CONFIG, model=B, previous=A, reason="R", verdict=verdict))
+    log.do(c.PassCheck(node="n", boot=1))
+    log.publish(8, parent=B)
+    log.do(c.SetCpuChampion(config=CONFIG, model=stand_in, previous=B, reason="R"))
+    log.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="E"))
+    log.do(c.RollBack(config=CONFIG, champion=large, reason="R", by="n"))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

@@ -1,6 +1,7 @@
 """Decide which files a complete backup must contain."""
 
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import list_holders
 
 
 def list_required_files(state: ClusterState) -> set[str]:
@@ -12,7 +13,7 @@ def list_required_files(state: ClusterState) -> set[str]:
     active = {
         sha256
         for row in state.configs.rows.values()
-        for sha256 in (row.champion, row.generator, row.cpu_generator, row.cpu_champion)
+        for sha256 in (*list_holders(state.configs, row.name), row.generator, row.cpu_generator)
     }
     return {
         file.sha256

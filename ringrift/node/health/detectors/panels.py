@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.evaluation.candidates import group_candidates
+from ringrift.node.pipeline.evaluation.challenges import list_queues
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.members import Conduct, Member
@@ -73,9 +73,10 @@ def _find_shortage(scan: Scan, settings: Settings, configs: list[str]) -> Proble
         },
     )
     counts = [
-        (len(evaluators.list_seatable(group[0])), group[0])
+        (len(evaluators.list_seatable(challenge.model)), challenge.model)
         for config in configs
-        for group in group_candidates(state, config)
+        for queue in list_queues(state, config)
+        for challenge in queue.challengers
     ]
     count, model = min(counts, key=lambda pair: pair[0], default=(MIN_PANEL_SIZE, None))
     if model is None or count >= MIN_PANEL_SIZE:

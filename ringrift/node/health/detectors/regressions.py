@@ -12,7 +12,7 @@ from ringrift.node.pipeline.models.growth import architectures_differ
 from ringrift.node.pipeline.models.parents import MAX_LINEAGE_MODELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import list_titles
+from ringrift.node.state.titles import list_holders
 from ringrift.train.feedback.regression import flag_regressions
 from ringrift.train.stats.promotion import expected_win_rate
 from ringrift.train.stats.scores import Score
@@ -30,9 +30,8 @@ MIN_MEAN_DROP_ELO: Final = 50.0
 def detect(scan: Scan) -> Iterator[ProblemView]:
     """Yield at most one problem for each active configuration."""
     for config in scan.active_configs:
-        for title in list_titles(scan.state.configs, config):
-            holder = scan.state.models.rows.get(title.holder or "")
-            if holder is not None and (problem := _detect_regressions(scan, holder)):
+        for holder in dict.fromkeys(list_holders(scan.state.configs, config)):
+            if problem := _detect_regressions(scan, scan.state.models.rows[holder]):
                 yield problem
                 break
 

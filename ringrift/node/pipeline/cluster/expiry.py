@@ -25,6 +25,7 @@ from ringrift.node.state.commands import (
     SetChampion,
 )
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import CPU_CHAMPION, get_title
 from ringrift.node.state.work import GPU_TRACK, Item, Kind, TrainingWork, training_track
 from ringrift.wire.work_kinds import WORK_KINDS
 
@@ -268,9 +269,13 @@ def _choose_successor(state: ClusterState, config: str, available: AbstractSet[s
         for model in state.models.with_verdict(config, "promoted")
         if model.sha256 in available
     ]
+    successor = former[-1] if former else None
+    served = get_title(state.configs, config, CPU_CHAMPION).holder
+    # A small champion takes both titles, and must not replace a later CPU champion.
+    is_small = successor is None or not state.needs_gpu(state.models.rows[successor])
     return SetChampion(
         config=config,
-        model=former[-1] if former else None,
+        model=served if is_small and served in available else successor,
         reason="the previous champion's file was unavailable for "
         f"{LOST_CHAMPION_TIMEOUT_S / 60:.0f} minutes",
         by="lost-files",

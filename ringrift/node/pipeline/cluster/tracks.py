@@ -4,7 +4,7 @@
 - The GPU track is a larger model that is trained while a GPU node is available.
 - Each preset in `pipeline.extra_networks` has a track with the preset's name.
 
-All tracks compete for the same champion title. Before state format 13 there is only the main track.
+All tracks compete for the same titles. Before state format 13 there is only the main track.
 """
 
 import heapq
@@ -21,33 +21,17 @@ from ringrift.wire.job import Preset
 from ringrift.wire.presets import GPU_ONLY_PRESETS, SERVING_COSTS, find_preset
 
 DEFAULT_GPU_PRESET: Final[Preset] = "v3"
-GPU_MODEL_BYTES: Final = 10_000_000
-"""Size from which a model that matches no preset is treated like `GPU_ONLY_PRESETS`."""
 
 
 def is_gpu_model(state: ClusterState, model: Model) -> bool:
-    """Return whether only GPU nodes should play a model.
-
-    In a cluster that has never had a GPU, every model is a CPU model, however large it is.
-    """
-    if model.track == GPU_TRACK:
-        return True
-    preset = find_preset(model.provenance.architecture or None)
-    is_large = preset in GPU_ONLY_PRESETS if preset else model.provenance.bytes >= GPU_MODEL_BYTES
-    return is_large and _has_used_gpus(state, model.config)
+    """Return whether only GPU nodes should play a model."""
+    return state.needs_gpu(model)
 
 
 def can_serve_on_cpu(state: ClusterState, model: Model) -> bool:
     """Return whether a model is fast enough for the CPU title, whichever device trained it."""
     is_fast = find_preset(model.provenance.architecture or None) in SERVING_COSTS
     return (is_fast and state.features.titles) or not is_gpu_model(state, model)
-
-
-def _has_used_gpus(state: ClusterState, config: str) -> bool:
-    return state.features.training_tracks and (
-        GPU_TRACK in state.models.list_tracks(config)
-        or any(row.has_gpu for row in state.members.nodes())
-    )
 
 
 def find_track(state: ClusterState, model: Model) -> str:

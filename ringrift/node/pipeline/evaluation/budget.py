@@ -1,20 +1,25 @@
 """Limit evaluation to its share of each configuration's compute time."""
 
+import math
+from collections.abc import Mapping
+from itertools import takewhile
 from typing import NamedTuple
 
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
-from ringrift.node.pipeline.evaluation.matches import find_opponent
+from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
+from ringrift.node.pipeline.evaluation.matches import Challenge, choose_equal_time
+from ringrift.node.pipeline.models.ratings import UNRATED
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.panel.verdict import find_median_report
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM
+from ringrift.wire.views import RatingView
 from ringrift.wire.work_kinds import WORK_KINDS
 
 DISCOUNT_FACTOR = 4
@@ -31,31 +36,36 @@ RATING_FRACTION = 0.75
 With one budget for both, ratings delay verdicts, and a young run has too few points for a curve.
 """
 
+Ratings = Mapping[str, RatingView]
 
-def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+
+def may_start_match(
+    state: ClusterState, challenge: Challenge, settings: PipelineSettings, ratings: Ratings
+) -> bool:
     """Return whether the evaluation budget allows a candidate's next match.
 
     There are two exceptions: a likely winner does not wait, and some matches cost less. A
     deadline that overrides the budget would let a small fleet spend most of its time on large
     boards' matches.
     """
-    if is_likely_winner(state, model):
+    if is_likely_winner(state, challenge, ratings):
         return True
-    spent = measure_core_time(state, model.config)
+    spent = measure_core_time(state, challenge.model.config)
     return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, settings.evaluation_share)
 
 
-def is_likely_winner(state: ClusterState, model: Model) -> bool:
-    """Return whether a candidate leads clearly, or is between its matches for a vacant title.
+def is_likely_winner(state: ClusterState, challenge: Challenge, ratings: Ratings) -> bool:
+    """Return whether a candidate leads clearly, or has begun its matches for the first promotion.
 
-    An imported model is assumed to lead until it has played, because an operator chose it.
+    Until it has played, its track's rating counts. An imported model is assumed to lead, because
+    an operator chose it.
     """
-    opponent = find_opponent(state, model)
+    model, _, opponent = challenge
     if opponent is None and HEURISTIC in model.matches:
         return True
     played = model.matches.get(opponent or "")
     if played is None:
-        return model.imported is not UNSET
+        return model.imported is not UNSET or _leads_in_ratings(state, challenge, ratings)
     histogram = played.histogram
     if (panel := state.panels.find_open(model.sha256)) is not None:
         evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
@@ -63,6 +73,25 @@ def is_likely_winner(state: ClusterState, model: Model) -> bool:
         if evidence.disputed and (reports := list_counted(evidence, opponent)):
             histogram = find_median_report(reports).histogram
     return rules.leads_by(histogram, CLEAR_LEAD_ELO)
+
+
+def _leads_in_ratings(state: ClusterState, challenge: Challenge, ratings: Ratings) -> bool:
+    """Return whether a track's latest rating leads clearly, by a margin of one standard error."""
+    model = challenge.model
+    holder = state.models.rows.get(challenge.holder or "")
+    if holder is None or choose_equal_time(state, challenge):
+        return False  # Ratings are for equal simulations.
+    track = iter_track(state, model.config, find_track(state, model))
+    since = takewhile(lambda it: it.generation > holder.generation, track)
+    latest = next((it for it in since if it.has_rated_match), None)
+    # A model that has played the holder and has not replaced it is no reason for another test.
+    if latest is None or latest.rolled_back or holder.sha256 in latest.matches:
+        return False
+    own, other = (ratings.get(it.sha256, UNRATED) for it in (latest, holder))
+    if own.elo is None or other.elo is None:
+        return False
+    margin = math.hypot(own.standard_error or 0.0, other.standard_error or 0.0)
+    return own.elo - other.elo >= CLEAR_LEAD_ELO + margin
 
 
 def can_afford_rating_match(

@@ -3,17 +3,18 @@
 import hashlib
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from dataclasses import replace as replace_fields
 from typing import Final
 
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.costs import size_match
+from ringrift.node.pipeline.evaluation.budget import Ratings
+from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
-    find_cpu_opponent,
-    find_opponent,
 )
 from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.runtime.settings import Settings
@@ -24,6 +25,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.panels import MIN_PANEL_SIZE
+from ringrift.wire.views import RatingView
 
 RECENT_S: Final = 600.0
 """How long an absent evaluator is awaited before a single node's results are trusted.
@@ -44,6 +46,7 @@ class Evaluators:
         settings: The effective settings.
         unreachable: The nodes that gossip considers dead.
         blocked: The nodes that decline evaluation work, for example because their disk is full.
+        ratings: The latest ratings, by model hash.
         retried: The failing nodes that are due another attempt.
         recent: The nodes that have been healthy within `RECENT_S`.
     """
@@ -52,6 +55,7 @@ class Evaluators:
     settings: Settings
     unreachable: AbstractSet[str] = frozenset()
     blocked: AbstractSet[str] = frozenset()
+    ratings: Ratings = field(default_factory=dict[str, RatingView])
     retried: AbstractSet[str] = frozenset()
     recent: AbstractSet[str] = frozenset()
 
@@ -79,7 +83,7 @@ class Evaluators:
         """
         state = self.state
         pipeline = self.settings.pipeline
-        opponent = find_opponent(state, model) or HEURISTIC
+        opponent = find_challenge(state, model).holder or HEURISTIC
         simulations = choose_match_simulations(state, model.config, pipeline)
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)
         item = build_evaluation_item(model.config, work, pipeline, pipeline.timeout_factor)
@@ -126,7 +130,8 @@ class Evaluators:
         A failing node can prove itself in an uncertified test. If consensus is required there is no
         such test, so it is seated when it is due another attempt.
         """
-        if not self.state.features.titles and find_cpu_opponent(self.state, model):
+        champion = self.state.configs.rows[model.config].champion
+        if not self.state.features.titles and find_challenge(self.state, model).holder != champion:
             return []
         is_required = self.settings.promotion.consensus == "required"
         return [
@@ -185,11 +190,4 @@ class EvaluatorHistory:
             for key, streak in streaks.items()
             if now - self._failed_at[key] >= RETRY_BACKOFF.delay_s(streak.count)
         }
-        return Evaluators(
-            state,
-            evaluators.settings,
-            evaluators.unreachable,
-            evaluators.blocked,
-            retried,
-            self._healthy_at.keys(),
-        )
+        return replace_fields(evaluators, retried=retried, recent=self._healthy_at.keys())

@@ -4,28 +4,27 @@
 the reasons for every verdict remain available.
 """
 
-from itertools import takewhile
+from typing import NamedTuple
 
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu, is_gpu_model
 from ringrift.node.pipeline.models.growth import architecture_name, architectures_differ
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import CPU_CHAMPION, get_title
+from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
     EqualTime,
-    EqualTimeOutcome,
     EvaluationWork,
     Item,
 )
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import SequentialTest, promotion_test
+from ringrift.wire.actions import TitleName
 from ringrift.wire.presets import estimate_serving_cost
 
 SIMULATION_DIVISOR = 4
@@ -33,6 +32,14 @@ MIN_REDUCED_SIMULATIONS = 8
 """The reduced search budget is close to that of self-play."""
 EQUAL_TIME_SIMULATIONS = 256
 """The faster model's budget at equal time. With 32, a model can win that loses when served."""
+
+
+class Challenge(NamedTuple):
+    """A candidate's test for a title. Without a holder, it plays only the baselines."""
+
+    model: Model
+    title: TitleName
+    holder: str | None
 
 
 def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
@@ -47,66 +54,26 @@ def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item
     ]
 
 
-def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
-    """Return the CPU champion if a candidate must beat it before it may play the champion."""
-    row = state.configs.rows[model.config]
-    if not row.cpu_champion or row.cpu_champion in (model.sha256, row.champion):
-        return None
-    if is_gpu_model(state, model) and not _is_cpu_challenger(state, model):
-        return None
-    panel = state.panels.rows.get(model.sha256)
-    # A test that started before there was a CPU champion runs to its end.
-    has_played_champion = (
-        row.champion in model.matches
-        or (panel is not None and panel.terms.champion == row.champion)
-        or any(
-            item.live and work.opponent == row.champion
-            for item, work in list_promotion_matches(state, model)
-        )
-    )
-    return None if has_played_champion else row.cpu_champion
-
-
-def _is_cpu_challenger(state: ClusterState, model: Model) -> bool:
-    """Return whether a GPU model is fast enough, and is the first to try since the last promotion.
-
-    If every candidate had to win the CPU title first, the GPU track might never advance.
-    """
-    title = get_title(state.configs, model.config, CPU_CHAMPION)
-    if (played := model.matches.get(title.holder or "")) is not None:
-        return isinstance(played, EqualTimeOutcome)  # Or else it played for the other title.
-    champion = state.configs.rows[model.config].champion
-    holders = {title.holder, *title.former}
-    track = state.models.newest_of_track(model.config, model.track)
-    return can_serve_on_cpu(state, model) and not any(
-        other.generation < model.generation and holders & {other.sha256, *other.matches}
-        for other in takewhile(lambda it: it.sha256 != champion, track)
-    )
-
-
-def find_opponent(state: ClusterState, model: Model) -> str | None:
-    """Return the title holder that a candidate must beat next, if there is one."""
-    return find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
-
-
 def choose_test(state: ClusterState) -> SequentialTest:
     """Return the most sensitive promotion test that every node supports."""
     is_supported = state.features.small_gains
     return rules.SMALL_GAIN_TEST if is_supported else rules.LARGE_GAIN_TEST
 
 
-def build_champion_test(
-    state: ClusterState, model: Model, champion: str | None, restarts: int = 0
+def build_title_test(
+    state: ClusterState, challenge: Challenge, restarts: int = 0
 ) -> SequentialTest:
-    """Build the sequential test, which gets stricter with each test against the same champion.
+    """Build the sequential test, which gets stricter with each test against the same holder.
 
-    Abandoned panels count as tests, and so do `restarts` of this candidate's match.
+    Abandoned panels count as tests, and so do `restarts` of this candidate's match. Newer models
+    count too, because the tracks take turns.
     """
-    earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
+    model, _, holder = challenge
+    others = (it for it in state.models.for_config(model.config) if it.sha256 != model.sha256)
     abandoned = state.panels.rows.get(model.sha256)
     restarts += 0 if abandoned is None else abandoned.terms.attempt
-    restarts += state.panels.count_spent_tests(model.config, champion)
-    attempt = 1 + restarts + sum(_count_tests(m, champion) for m in earlier)
+    restarts += state.panels.count_spent_tests(model.config, holder)
+    attempt = 1 + restarts + sum(_count_tests(it, holder) for it in others)
     return promotion_test(attempt, choose_test(state))
 
 
@@ -137,13 +104,13 @@ def choose_test_simulations(state: ClusterState, config: str, settings: Pipeline
     return _reduce_simulations(settings.evaluation_simulations)
 
 
-def choose_equal_time(state: ClusterState, model: Model) -> EqualTime | None:
+def choose_equal_time(state: ClusterState, challenge: Challenge) -> EqualTime | None:
     """Return both players' simulations if a test decides the CPU title between architectures."""
-    holder = state.models.rows.get(find_opponent(state, model) or "")
-    if holder is None or not state.features.titles or not architectures_differ(model, holder):
+    model = challenge.model
+    holder = state.models.rows.get(challenge.holder or "")
+    if challenge.title != CPU_CHAMPION or not state.features.titles:
         return None
-    is_for_both = not is_gpu_model(state, model) and not is_gpu_model(state, holder)
-    if not is_for_both and holder.sha256 != state.configs.rows[model.config].cpu_champion:
+    if holder is None or not architectures_differ(model, holder):
         return None
     costs = [
         estimate_serving_cost(architecture_name(it), it.provenance.bytes) for it in (model, holder)

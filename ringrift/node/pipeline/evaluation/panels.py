@@ -26,7 +26,7 @@ from ringrift.node.pipeline.evaluation.panel_timers import (
 from ringrift.node.pipeline.evaluation.speeds import find_slow_evaluators
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import may_take_seat
-from ringrift.node.state.models import Model, Verdict
+from ringrift.node.state.models import Verdict
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.train.stats.panel.audits import Finding, list_findings
 from ringrift.train.stats.panel.evidence import collect_evidence
@@ -71,12 +71,13 @@ class PanelSource:
     def __init__(
         self,
         evaluators: Evaluators,
-        model: Model,
+        challenge: matches.Challenge,
         timers: PanelTimers,
         rng: random.Random,
         now_ms: int,
     ) -> None:
-        self.model = model
+        self.model = model = challenge.model
+        self._challenge = challenge
         self._evaluators = evaluators
         self._state = evaluators.state
         self._settings = evaluators.settings
@@ -84,7 +85,7 @@ class PanelSource:
         self._rng = rng
         self._now_ms = now_ms
         self._panel = self._state.panels.find_open(model.sha256)
-        self._champion = matches.find_opponent(self._state, model)
+        self._champion = challenge.holder
         self._is_required = self._settings.promotion.consensus == "required"
         self._can_refill = self._state.features.panel_refills
         self._test = matches.choose_test(self._state)
@@ -144,6 +145,10 @@ class PanelSource:
         panels = 0 if previous is None else previous.terms.attempt
         return panels + int(self._champion in self.model.matches)
 
+    def _may_start_match(self) -> bool:
+        ratings = self._evaluators.ratings
+        return may_start_match(self._state, self._challenge, self._settings.pipeline, ratings)
+
     def _open(self) -> list[c.Command]:
         state = self._state
         model = self.model
@@ -153,7 +158,7 @@ class PanelSource:
             return []
         if len(self._evaluators.list_seatable(model)) < MIN_PANEL_SIZE:
             return []
-        if not may_start_match(state, model, pipeline):
+        if not self._may_start_match():
             return []
         seed = f"{self._rng.getrandbits(128):032x}"
         if state.features.undecided_openings:
@@ -184,7 +189,7 @@ class PanelSource:
                 PanelMember(node=row.id, key=row.panel_key) for row in nodes[:size] if row.panel_key
             ),
             attempt=self._count_attempts() + 1,
-            error=matches.build_champion_test(state, model, self._champion, restarts).error,
+            error=matches.build_title_test(state, self._challenge, restarts).error,
             simulations=baseline_simulations if champion is None else test_simulations,
             openings=pipeline.evaluation_openings,
             champion_baseline=None if baseline is None else baseline.histogram,
@@ -192,7 +197,7 @@ class PanelSource:
             minimum_openings=promotion.minimum_openings,
             distinct_share=promotion.distinct_share,
         )
-        if timed := matches.choose_equal_time(state, model):
+        if timed := matches.choose_equal_time(state, self._challenge):
             terms = replace(terms, simulations=timed.candidate, champion_simulations=timed.opponent)
         if terms.simulations == baseline_simulations:
             return [c.OpenPanel(terms=terms)]
@@ -232,7 +237,7 @@ class PanelSource:
             return self._abandon(panel, "too few members deliver results", failing)
         opponent = find_next_opponent(evidence, self._test)
         is_budgeted = bool(panel.stages) and opponent == (terms.champion or "")
-        if is_budgeted and not may_start_match(self._state, self.model, self._settings.pipeline):
+        if is_budgeted and not self._may_start_match():
             return []
         number = len(panel.stages)
         return [

@@ -22,10 +22,10 @@ from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.evaluation.matches import list_promotion_matches
+from ringrift.node.pipeline.evaluation.matches import Challenge, list_promotion_matches
 from ringrift.node.state.commands import AddWork, Command, ReleaseWork
 from ringrift.node.state.members import Member
-from ringrift.node.state.models import Check, Model, Verdict
+from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import MIN_MATCH_OPENINGS, EvaluationOutcome, EvaluationWork
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.confirmation import run_confirmation
@@ -47,13 +47,14 @@ MAX_CHUNK_OPENINGS: Final = 200
 class UncertifiedSource:
     """The evidence of a candidate's ordinary matches. Valid until the state changes."""
 
-    def __init__(self, evaluators: Evaluators, model: Model) -> None:
-        self.model = model
+    def __init__(self, evaluators: Evaluators, challenge: Challenge) -> None:
+        self.model = model = challenge.model
+        self._challenge = challenge
         self._evaluators = evaluators
         self._state = evaluators.state
         self._pipeline = evaluators.settings.pipeline
         self._features = self._state.features
-        self._champion = matches.find_opponent(self._state, model)
+        self._champion = challenge.holder
         self._wants_confirmation = evaluators.settings.promotion.consensus == "auto"
         self._seats = Config.parse(model.config).players
         self._matches = list_promotion_matches(self._state, model)
@@ -140,7 +141,8 @@ class UncertifiedSource:
     def _may_start_match(self) -> bool:
         """Return whether a match may start. A candidate that has won its test does not wait."""
         has_won = self._champion is not None and self._test_verdict == "accepted"
-        return has_won or may_start_match(self._state, self.model, self._pipeline)
+        ratings = self._evaluators.ratings
+        return has_won or may_start_match(self._state, self._challenge, self._pipeline, ratings)
 
     def _describe_failure(self) -> str | None:
         """Describe a required match that failed permanently or was cancelled, if there is one."""
@@ -175,7 +177,7 @@ class UncertifiedSource:
 
     @cached_property
     def _test(self) -> SequentialTest:
-        test = matches.build_champion_test(self._state, self.model, self._champion)
+        test = matches.build_title_test(self._state, self._challenge)
         # Assigned chunks end in any order, so their sum rarely falls on a scheduled analysis.
         return replace_test(test, every=1) if self._is_assigned else test
 
@@ -227,7 +229,7 @@ class UncertifiedSource:
         if opponent == self._champion:
             openings = self._choose_chunk_openings()
             simulations = matches.choose_test_simulations(self._state, config, self._pipeline)
-            simulations = matches.choose_equal_time(self._state, self.model) or simulations
+            simulations = matches.choose_equal_time(self._state, self._challenge) or simulations
         else:
             openings = self._pipeline.evaluation_openings
             simulations = matches.choose_match_simulations(self._state, config, self._pipeline)

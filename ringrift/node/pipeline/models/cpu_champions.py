@@ -1,58 +1,49 @@
-"""Keep the best model that a CPU can run, while the champion needs a GPU.
-
-A small candidate then plays the CPU champion instead of the champion. Only if it wins does it go on
-to the champion, so that it can still take that title.
-"""
+"""Fill the CPU title without a match, if its holder is lost or cannot be served."""
 
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from itertools import chain
 
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu, is_gpu_model
+from ringrift.node.pipeline.models.titles import find_holder
 from ringrift.node.state.commands import Command, SetCpuChampion
 from ringrift.node.state.models import ConfigRow, Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import CPU_CHAMPION, get_title
+from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, get_title
 
 NAME = "cpu-champion"
 
 
 def find_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | None:
-    """Return the champion or, if that needs a GPU, the best small model."""
-    champion = state.models.rows.get(row.champion or "")
-    if champion is None or not is_gpu_model(state, champion):
-        return champion
-    if row.cpu_champion:
-        return state.models.rows[row.cpu_champion]
-    stored = state.available_models(frozenset())
-    return next((it for it in _iter_fallbacks(state, row) if it.sha256 in stored), None)
+    """Return the served model. Older formats can leave its title vacant."""
+    holder = find_holder(state, row.name, CPU_CHAMPION)
+    if holder is not None or row.champion is None or state.features.stored_titles:
+        return holder
+    return _find_fallback(state, row, frozenset())
 
 
 def find_previous_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | None:
     """Return the model that a rollback of a separate CPU champion restores, if there is one."""
-    if not row.cpu_champion:
+    holder = find_holder(state, row.name, CPU_CHAMPION)
+    if holder is None or not has_gpu_champion(state, row.name):
         return None
-    former = _iter_former_holders(state, row)
-    return next((it for it in former if it.sha256 != row.cpu_champion), None)
+    return next((it for it in _iter_former_holders(state, row) if it.sha256 != holder.sha256), None)
+
+
+def has_gpu_champion(state: ClusterState, config: str) -> bool:
+    """Return whether the two titles can have different holders."""
+    champion = find_holder(state, config, CHAMPION)
+    return champion is not None and is_gpu_model(state, champion)
 
 
 def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) -> list[Command]:
-    """Return commands that fill the title without a match, or clear it when it is not needed."""
+    """Return commands that fill the title without a match."""
     if not state.features.cpu_champions:
         return []
     commands: list[Command] = []
     for config, row in sorted(state.configs.rows.items()):
-        current = row.cpu_champion or None
-        champion = state.models.rows.get(row.champion or "")
-        if champion is None or not is_gpu_model(state, champion):
-            wanted = None
-        elif current in state.available_models(frozenset()):
-            continue
-        else:
-            available = state.available_models(unreachable)
-            fallbacks = (it.sha256 for it in _iter_fallbacks(state, row))
-            wanted = next((it for it in fallbacks if it in available), None)
-        if wanted != current:
+        current = get_title(state.configs, config, CPU_CHAMPION).holder
+        if (wanted := _choose_holder(state, row, unreachable)) != current:
             reason = "it is the best known model that needs no GPU"
             commands.append(
                 SetCpuChampion(config=config, model=wanted, previous=current, reason=reason)
@@ -60,15 +51,36 @@ def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) ->
     return commands
 
 
-def _iter_fallbacks(state: ClusterState, row: ConfigRow) -> Iterator[Model]:
-    """Yield the small former holders, and then the CPUs' self-play model."""
-    playing = row.cpu_generator or row.generator or ""
-    return chain(_iter_former_holders(state, row), _iter_small_models(state, [playing]))
+def _choose_holder(
+    state: ClusterState, row: ConfigRow, unreachable: AbstractSet[str]
+) -> str | None:
+    if not has_gpu_champion(state, row.name):
+        # A large champion stops needing a GPU when the last GPU node is removed.
+        return row.champion if state.features.stored_titles else None
+    holder = find_holder(state, row.name, CPU_CHAMPION)
+    current = holder.sha256 if holder and can_serve_on_cpu(state, holder) else None
+    if current in state.available_models(frozenset()):
+        return current
+    fallback = _find_fallback(state, row, unreachable)
+    return current if fallback is None else fallback.sha256
+
+
+def _find_fallback(
+    state: ClusterState, row: ConfigRow, unreachable: AbstractSet[str]
+) -> Model | None:
+    """Return the latest former holder that is available, or else the CPUs' self-play model."""
+    available = state.available_models(unreachable)
+    playing = _iter_small_models(state, [row.cpu_generator or row.generator or ""])
+    models = chain(_iter_former_holders(state, row), playing)
+    return next((it for it in models if it.sha256 in available), None)
 
 
 def _iter_former_holders(state: ClusterState, row: ConfigRow) -> Iterator[Model]:
+    """Yield the title's history, and then the small champions that it may predate."""
     former = reversed(get_title(state.configs, row.name, CPU_CHAMPION).former)
-    yield from (it for it in map(state.models.rows.get, former) if it and not it.rolled_back)
+    for model in map(state.models.rows.get, former):
+        if model is not None and not model.rolled_back and can_serve_on_cpu(state, model):
+            yield model
     promoted = (it.sha256 for it in state.models.newest_with_verdict(row.name, "promoted"))
     yield from _iter_small_models(state, chain(reversed(row.former_champions or ()), promoted))
 

@@ -96,11 +96,9 @@ def measure_plateau(
     return Plateau(unsuccessful[0], ratio, larger)
 
 
-def count_plateaus(state: ClusterState, config: str, track: str, samples: int) -> int:
+def count_plateaus(state: ClusterState, reference: Model, track: str, samples: int) -> int:
     """Count a track's long gaps between promotions, including the gap up to `samples` samples."""
-    winners = state.models.with_verdict(config, "promoted")
-    if cpu_champion := state.configs.rows[config].cpu_champion:
-        winners.append(state.models.rows[cpu_champion])
+    winners = [*state.models.with_verdict(reference.config, "promoted"), reference]
     milestones = sorted(it.rows_seen for it in winners if find_track(state, it) == track)
     plateaus = sum(
         start >= MIN_ANNEALING_SAMPLES and end >= ANNEALING_SAMPLES_RATIO * start

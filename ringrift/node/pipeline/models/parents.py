@@ -13,6 +13,7 @@ from ringrift.node.pipeline.models.growth import (
     architectures_differ,
     measure_plateau,
 )
+from ringrift.node.pipeline.models.titles import find_reference
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
@@ -118,22 +119,21 @@ def choose_parent(
     *,
     may_revert: bool,
 ) -> tuple[Model | None, str | None]:
-    """Return the training parent, and the reason if training reverts to the champion.
+    """Return the training parent, and the reason if training reverts to the track's reference.
 
     The default is the newest available model, promoted or not, so that no progress is discarded.
-    Training never reverts to a champion with a different architecture.
+    Training never reverts to a model with a different architecture.
     """
     available = state.available_models(unreachable)
     candidates = [model for model in models if model.sha256 in available]
     newest = next(reversed(list_eligible_models(candidates, row)), None)
-    is_cpu_line = any(model.sha256 == row.cpu_champion for model in candidates)
-    champion = row.cpu_champion if row.cpu_champion and is_cpu_line else row.champion
-    if newest is None or champion is None or champion == newest.sha256 or not may_revert:
+    reference = None if newest is None else find_reference(state, newest)
+    if newest is None or reference is None or reference is newest or not may_revert:
         return newest, None
-    _, reason = check_regression(state, champion, newest.at_ms)
-    if reason is None or all(model.sha256 != champion for model in candidates):
+    _, reason = check_regression(state, reference.sha256, newest.at_ms)
+    if reason is None or all(model.sha256 != reference.sha256 for model in candidates):
         return newest, None
-    return state.models.rows[champion], reason
+    return reference, reason
 
 
 def _list_models_for_regression(

@@ -1,21 +1,21 @@
 """Choose each configuration's self-play model, and a smaller one for nodes without a GPU.
 
-Self-play uses the newest model that is not significantly worse than the reference: the champion, or
-the random baseline before the first promotion. A model that has not played the champion is assessed
-by its nearest ancestor that has, and its architecture must be the champion's or have matched the
-champion. An imported or transferred champion keeps playing until a successor has scored at least
-even against it. Models stored only on unreachable nodes are skipped.
+Self-play uses the newest model that is not significantly worse than its track's reference, or than
+the random baseline if there is none. A model that has not played the reference is assessed by its
+nearest ancestor that has, and its architecture must be the champion's or have matched the champion.
+An imported or transferred reference keeps playing until a successor has scored at least even
+against it. Models stored only on unreachable nodes are skipped.
 """
 
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
 from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.pipeline.models.titles import find_reference
 from ringrift.node.state.commands import Command, SetGenerator
 from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models
 from ringrift.node.state.state import ClusterState
@@ -63,11 +63,7 @@ def _choose_for_hardware(
     if champion is not None and is_gpu_model(state, champion):
         # Small models are expected to lose to this champion.
         main = [model for model in small if find_track(state, model) == MAIN_TRACK]
-        if row.cpu_champion:
-            cpu_row = replace(row, champion=row.cpu_champion)
-            for_cpus = _find_newest_eligible(state, cpu_row, main or small)
-        else:
-            for_cpus = next(reversed(main or small), None)
+        for_cpus = _find_newest_eligible(state, row, main or small)
     else:
         for_cpus = _find_newest_eligible(state, row, _filter_proven(state, row, small))
     if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):
@@ -111,19 +107,30 @@ def has_matched_champion(state: ClusterState, model: Model) -> bool:
 def _find_newest_eligible(
     state: ClusterState, row: ConfigRow, models: Sequence[Model]
 ) -> Model | None:
-    champion = state.models.rows.get(row.champion or "")
-    if champion is None:
-        # Early models improve so quickly that a model's result says little about its children.
-        eligible = (m for m in reversed(models) if is_eligible_for_selfplay(_get_score(m, RANDOM)))
-        return next(eligible, None)
-    if champion.imported is not UNSET and not _has_proven_successor(state, row, champion):
-        track = find_track(state, champion)
-        models = [
-            model
-            for model in models
-            if model.generation <= champion.generation or find_track(state, model) != track
-        ]
-    return next((m for m in reversed(models) if not _is_line_worse(state, m, champion)), None)
+    is_proven: dict[str, bool] = {}
+    for model in reversed(models):
+        reference = find_reference(state, model)
+        if reference is None:
+            # Early models improve so quickly that a model's result says little about its children.
+            if is_eligible_for_selfplay(_get_score(model, RANDOM)):
+                return model
+            continue
+        if _succeeds_import(state, model, reference):
+            if reference.sha256 not in is_proven:
+                is_proven[reference.sha256] = _has_proven_successor(state, row, reference)
+            if not is_proven[reference.sha256]:
+                continue
+        if not _is_line_worse(state, model, reference):
+            return model
+    return None
+
+
+def _succeeds_import(state: ClusterState, model: Model, reference: Model) -> bool:
+    return (
+        reference.imported is not UNSET
+        and model.generation > reference.generation
+        and find_track(state, model) == find_track(state, reference)
+    )
 
 
 def _is_line_worse(state: ClusterState, model: Model, champion: Model) -> bool:

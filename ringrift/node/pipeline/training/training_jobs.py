@@ -25,6 +25,7 @@ from ringrift.node.pipeline.cluster.tracks import (
 from ringrift.node.pipeline.feedback.intensity import adjust_training_job
 from ringrift.node.pipeline.models.growth import architecture_name, count_plateaus
 from ringrift.node.pipeline.models.parents import can_start_training, choose_parent, select_lineage
+from ringrift.node.pipeline.models.titles import find_reference
 from ringrift.node.pipeline.training.archive import (
     ArchiveSelection,
     Coverage,
@@ -268,8 +269,10 @@ def plan_training_job(
         largest = max(settings.batch_size, settings.card_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     network = (job.preset or None) if parent is None else find_preset(architecture_name(parent))
-    plateaus = count_plateaus(state, row.name, training_track(job), job.rows_seen)
-    job = scale_learning_rate(state, settings, job, network, plateaus if job.parent else 0)
+    reference = None if parent is None else find_reference(state, parent)
+    track = training_track(job)
+    plateaus = 0 if reference is None else count_plateaus(state, reference, track, job.rows_seen)
+    job = scale_learning_rate(state, settings, job, network, plateaus)
     required = _compute_threshold(state, row.name, settings)
     work = AddWork(
         config=row.name,

@@ -14,7 +14,6 @@ from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.cluster.tracks import GPU_MODEL_BYTES
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -24,6 +23,7 @@ from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Claimed
+from ringrift.node.state.titles import GPU_MODEL_BYTES
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import choose_kinds
 from tests.support.node.health.observations import observed

@@ -68,4 +68,5 @@ def test_learning_rate_halves_after_a_plateau_and_stays_low():
     assert cluster.plan()[""].payload.learning_rate == normal / 2
     cluster.promote(cluster.train()[""])
     assert cluster.plan()[""].payload.learning_rate == normal / 2
-    assert count_plateaus(cluster.state, CONFIG, "gpu", 10**9) == 0
+    champion = cluster.state.models.rows[cluster.row.champion]
+    assert count_plateaus(cluster.state, champion, "gpu", 10**9) == 0

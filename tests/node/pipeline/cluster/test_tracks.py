@@ -11,7 +11,7 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.worker.admission import choose_kinds
 from ringrift.wire.job import ShardQuality
-from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.pipeline.evaluation import plan_matches
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -110,9 +110,7 @@ def test_each_track_evaluates_its_own_candidate():
     cluster = Cluster(evaluation_share=1.0)
     cluster.add_gpu()
     models = cluster.train()
-    matches = {
-        m.payload.candidate: m for m in schedule_evaluations(cluster.state, cluster.settings)
-    }
+    matches = {m.payload.candidate: m for m in plan_matches(cluster.state, cluster.settings)}
     assert {track: matches[model].needs.gpu for track, model in models.items()} == {
         "": False, "gpu": True,
     }  # fmt: skip
@@ -125,7 +123,7 @@ def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish)
     large = cluster.train()["gpu"]
 
     def plan_match(unreachable=frozenset()):
-        matches = schedule_evaluations(cluster.state, cluster.settings, unreachable)
+        matches = plan_matches(cluster.state, cluster.settings, unreachable)
         return [each for each in matches if each.payload.candidate == large]
 
     assert bool(plan_match(GPU_GONE)) == can_finish

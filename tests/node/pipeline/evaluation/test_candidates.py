@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
-from ringrift.node.pipeline.evaluation import evaluators, panels
+from ringrift.node.pipeline.evaluation import candidates, evaluators, panels
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import spend_tests
 from ringrift.node.state.formats import NEWEST, PANELS
@@ -322,7 +322,8 @@ def test_only_gpu_node_promotes_if_the_cpus_are_too_slow() -> None:
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
 
-def test_weak_uncertified_test_is_superseded_while_chunks_run() -> None:
+def test_weak_uncertified_test_is_superseded_while_chunks_run(monkeypatch) -> None:
+    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
     cluster, model = start(2, 0.45)
     for node in cluster.keys:
         claimed = cluster.ledger.claim(node=node)
@@ -344,7 +345,6 @@ def separate_titles(cluster: PanelCluster) -> str:
     small = cluster.crown()
     large = train_on_gpu(cluster, 0.5)
     cluster.do(c.SetChampion(config=CONFIG, model=large, reason="test", by="n"))
-    cluster.do(c.SetCpuChampion(config=CONFIG, model=small, previous=None, reason="test"))
     return small
 
 
@@ -376,6 +376,21 @@ def test_each_title_has_its_own_error_budget() -> None:
     for holder in (*holders, holders[0]):
         spend_tests(cluster.state._tables, CONFIG, holder, 1)
     assert [cluster.state.panels.count_spent_tests(CONFIG, it) for it in holders] == [2, 1]
+    model = cluster.publish(STRONG)
+    cluster.lead()
+    assert cluster.state.panels.rows[model].terms.error == error_budget(3)
+
+
+def test_panel_promotes_a_cpu_champion_with_its_certificate() -> None:
+    cluster = PanelCluster(3)
+    separate_titles(cluster)
+    model = cluster.publish(STRONG)
+    cluster.run_until_proposal(model)
+    cluster.vote(model)
+    (change,) = cluster.plan()
+    verify_certificate(change.verdict.certificate)
+    cluster.do(change)
+    assert cluster.state.configs.rows[CONFIG].cpu_champion == model
 
 
 def test_panel_certifies_a_match_at_equal_time() -> None:

@@ -3,10 +3,8 @@
 import msgspec
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from ringrift.node.pipeline.evaluation import matches
-from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -17,8 +15,12 @@ from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWo
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate, promotion_test
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected
-from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from tests.support.node.pipeline.tracks import Cluster
+from tests.support.node.pipeline.evaluation import (
+    decide_promotions,
+    is_within_budget,
+    plan_matches,
+    schedule_evaluations,
+)
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
@@ -154,53 +156,6 @@ def test_promising_candidate_is_not_superseded() -> None:
     assert verdicts(ledger) == ["promoted", "promoted"]
 
 
-def test_unpromising_candidate_is_superseded_between_chunks() -> None:
-    ledger = ledger_with_challenger()
-    queue_chunks(ledger)
-    play(ledger, *EVEN)
-    ledger.publish(7)
-    assert (queue_chunks(ledger), verdicts(ledger)) == ([(0, 20)], ["promoted", "undecided"])
-    verdict = ledger.state.models.rows[sha(6)].verdict
-    assert verdict is not None and "superseded by generation 3 after 40 games" in verdict.reason
-
-
-def test_started_test_is_superseded_only_after_substantially_more_training() -> None:
-    ledger = Ledger.bootstrap(NEWEST)
-    win_promotion(ledger, ledger.publish(5))
-    ledger.publish(6, games=1_000)
-    for number, samples in ((7, 1_100), (8, 1_490), (9, 1_500)):
-        queue_chunks(ledger)
-        assert ledger.state.models.rows[sha(6)].verdict is None
-        play(ledger, *EVEN)
-        ledger.publish(number, games=samples)
-    assert queue_chunks(ledger) == [(0, 20)]
-    assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
-
-
-@pytest.mark.parametrize(("histogram", "is_kept"), [((4, 10, 6), False), ((3, 10, 7), True)])
-def test_outdated_test_continues_only_with_a_clear_lead(histogram, is_kept):
-    ledger = Ledger.bootstrap(NEWEST)
-    win_promotion(ledger, ledger.publish(5))
-    model = ledger.publish(6, games=1_000)
-    queue_chunks(ledger)
-    play(ledger, *histogram)
-    ledger.publish(7, games=2_000)
-    queue_chunks(ledger)
-    assert (ledger.state.models.rows[model].verdict is None) == is_kept
-
-
-@pytest.mark.parametrize(("samples", "is_kept"), [(1_400, True), (1_500, False)])
-def test_long_test_of_a_small_gain_yields_to_much_more_training(samples, is_kept):
-    ledger = Ledger.bootstrap(NEWEST)
-    win_promotion(ledger, ledger.publish(5))
-    model = ledger.publish(6, games=1_000)
-    ledger.add(EvaluationWork(model, sha(5), 400, 8))
-    play(ledger, 90, 196, 114)
-    ledger.publish(7, games=samples)
-    queue_chunks(ledger)
-    assert (ledger.state.models.rows[model].verdict is None) == is_kept
-
-
 def test_newest_candidate_plays_a_new_champion():
     ledger = ledger_with_challenger()
     queue_chunks(ledger)
@@ -327,7 +282,7 @@ def test_full_share_never_delays_a_match_although_only_matches_have_run() -> Non
         claim = ledger.claim().claim
         ledger.clock_offset_ms += 1_001 + 37 * number
         ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(*EVEN)))
-        assert may_start_match(ledger.state, candidate, PIPELINE)
+        assert is_within_budget(ledger.state, candidate, PIPELINE)
 
 
 def test_candidate_waits_while_evaluation_is_over_budget() -> None:
@@ -353,7 +308,7 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
         settings = msgspec.structs.replace(PIPELINE, evaluation_share=allowed)
-        assert len(schedule_evaluations(ledger.state, settings)) == queued
+        assert len(plan_matches(ledger.state, settings)) == queued
 
 
 def test_candidate_superseded_before_evaluation_is_undecided() -> None:
@@ -362,7 +317,12 @@ def test_candidate_superseded_before_evaluation_is_undecided() -> None:
     apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     second = ledger.publish(6)
     planned = schedule_evaluations(ledger.state, PIPELINE)
-    assert [type(command) for command in planned] == [c.CancelWork, c.Reject, c.AddWork]
+    assert [type(command) for command in planned] == [
+        c.CancelWork,
+        c.Reject,
+        c.StartTest,
+        c.AddWork,
+    ]
     apply_all(ledger, planned)
     verdict = ledger.state.models.rows[first].verdict
     assert verdict is not None and verdict.decision == "undecided"
@@ -629,35 +589,3 @@ def test_candidate_worse_than_random_is_not_used_for_selfplay() -> None:
     assert select_selfplay_model(ledger) is None
     second = ledger.publish(6)
     assert select_selfplay_model(ledger) == second
-
-
-def test_long_test_of_a_gpu_model_does_not_hold_up_its_successors():
-    cluster = Cluster()
-    cluster.add_gpu()
-    ledger, champion = cluster.ledger, cluster.row.champion
-
-    def train():
-        """Publish a candidate that has not trained on substantially more samples."""
-        model = ledger.state.models.rows[cluster.train()["gpu"]]
-        ledger.state.models.rows[model.sha256] = replace(model, rows_seen=1_000)
-        return model.sha256
-
-    def list_tested():
-        planned = schedule_evaluations(ledger.state, PIPELINE)
-        return {model for model, _ in opponents(planned)} & set(candidates)
-
-    def record(model, *histogram):
-        played = ledger.state.models.rows[model].matches.get(champion)
-        first = 0 if played is None else sum(played.histogram)
-        ledger.add(EvaluationWork(model, champion, sum(histogram), 8, first_opening=first))
-        play(ledger, *histogram)
-
-    candidates = [train()]
-    record(candidates[0], 4, 10, 6)
-    candidates.append(train())
-    assert list_tested() == {candidates[0]}
-    record(candidates[0], 90, 196, 114)
-    assert list_tested() == set(candidates)
-    record(candidates[1], 97, 200, 103)
-    candidates.append(train())
-    assert list_tested() == set(candidates[:2])

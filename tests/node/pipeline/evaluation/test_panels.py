@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.pipeline.evaluation import panels
+from ringrift.node.pipeline.evaluation import candidates, panels
 from ringrift.node.pipeline.evaluation.budget import is_likely_winner
+from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
@@ -87,7 +88,8 @@ def test_disputed_lead_is_that_of_the_median_member(strength: float, is_likely: 
     while "audit" not in [stage.kind for stage in cluster.state.panels.rows[model].stages]:
         cluster.play_stage(model)
         cluster.lead()
-    assert is_likely_winner(cluster.state, cluster.state.models.rows[model]) == is_likely
+    challenge = find_challenge(cluster.state, cluster.state.models.rows[model])
+    assert is_likely_winner(cluster.state, challenge, {}) == is_likely
 
 
 def test_old_audit_failure_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -314,7 +316,10 @@ def test_manual_promotion_is_uncertified_and_ends_the_panel() -> None:
 
 
 @pytest.mark.parametrize(("strength", "is_kept"), [(0.7, True), (0.5, False)])
-def test_newer_candidate_supersedes_only_an_unpromising_one(strength: float, is_kept: bool) -> None:
+def test_newer_candidate_supersedes_only_an_unpromising_one(
+    strength: float, is_kept: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
     cluster, model = start(strength=strength)
     cluster.play_stage(model)
     cluster.publish(STRONG)

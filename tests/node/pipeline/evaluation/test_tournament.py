@@ -15,7 +15,7 @@ from benchmarks.experiments.ratings import (
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.pipeline.evaluation import tournament
-from ringrift.node.pipeline.evaluation.budget import may_start_match, measure_core_time
+from ringrift.node.pipeline.evaluation.budget import measure_core_time
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -31,7 +31,11 @@ from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
 from ringrift.wire.job import EvaluationJob, GameStats, ShardQuality, Weights
 from ringrift.wire.views import ModelView
-from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.pipeline.evaluation import (
+    is_within_budget,
+    plan_matches,
+    schedule_evaluations,
+)
 from tests.support.node.state.cluster import (
     CONFIG,
     SELFPLAY_DONE,
@@ -137,7 +141,7 @@ def test_requested_matches_do_not_use_up_the_budget():
         tournament.build_rating_match(ledger.state, champion, HEURISTIC, 20, SETTINGS, "manual")
     )
     play(ledger, seconds=1_000)
-    assert may_start_match(ledger.state, candidate, SETTINGS)
+    assert is_within_budget(ledger.state, candidate, SETTINGS)
 
 
 @pytest.mark.parametrize(
@@ -154,7 +158,7 @@ def test_only_a_clear_leader_exceeds_the_budget(histogram, waited_s, continues):
     ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
     ledger.register(900)
     model = ledger.state.models.rows[candidate]
-    assert may_start_match(ledger.state, model, SETTINGS) == continues
+    assert is_within_budget(ledger.state, model, SETTINGS) == continues
 
 
 def test_rating_matches_have_their_own_budget() -> None:
@@ -191,7 +195,7 @@ def test_rating_match_runs_beside_a_test_and_despite_waiting_work() -> None:
     ledger.publish(20)
     ledger.add(training((sha(1),)), needs=Needs(gpu=True))
     (rating,) = schedule(ledger)
-    (test,) = schedule_evaluations(ledger.state, SETTINGS)
+    (test,) = plan_matches(ledger.state, SETTINGS)
     ledger.do(test)
     claimed = [ledger.state.work.rows[ledger.claim().items[0]].payload for _ in range(2)]
     assert claimed == [test.payload, rating.payload]
@@ -295,7 +299,9 @@ def test_self_play_earns_matches_by_its_gpu_time(cost_s, may_start):
     candidate = ledger.publish(20)
     ledger.add(EvaluationWork(candidate, sha(11), 20, 8))
     play(ledger, seconds=100)
-    assert may_start_match(ledger.state, ledger.state.models.rows[candidate], SETTINGS) == may_start
+    assert (
+        is_within_budget(ledger.state, ledger.state.models.rows[candidate], SETTINGS) == may_start
+    )
 
 
 def test_untested_models_are_rated_at_steps_of_games() -> None:

@@ -1,11 +1,11 @@
 """The CPU champion follows the best small model while the champion needs a GPU."""
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation.matches import build_evaluation_item, find_opponent
+from ringrift.node.pipeline.evaluation.challenges import find_challenge
+from ringrift.node.pipeline.evaluation.matches import build_evaluation_item
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.node.pipeline.models.ratings import collect_matches
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -71,8 +71,7 @@ def evaluate(cluster, beaten):
 def test_small_champion_is_also_the_cpu_champion():
     cluster = Cluster()
     appoint(cluster)
-    assert get_cpu_champion(cluster) == cluster.row.champion
-    assert cluster.row.cpu_champion is UNSET
+    assert get_cpu_champion(cluster) == cluster.row.champion == cluster.row.cpu_champion
 
 
 def test_weaker_small_model_neither_serves_nor_plays(cluster):
@@ -95,7 +94,6 @@ def test_small_model_can_still_become_champion(cluster):
     (candidate,) = cluster.state.models.with_verdict(CONFIG, None)
     evaluate(cluster, beaten={cluster.first, cluster.row.champion})
     assert cluster.row.champion == get_cpu_champion(cluster) == candidate.sha256
-    assert cluster.row.cpu_champion is UNSET
 
 
 def test_file_outlasts_many_later_champions(cluster):
@@ -243,10 +241,9 @@ def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
     assert budgets == {scout: EqualTime(32, 256), second: 8}
     assert cluster.row.champion == get_cpu_champion(cluster) == third
     fourth, _ = test_next(third)
-    assert (cluster.row.champion, get_cpu_champion(cluster)) == (fourth, third)
-    change_title(cluster, fourth)
+    assert cluster.row.champion == get_cpu_champion(cluster) == fourth
     change_title(cluster)
-    assert get_cpu_champion(cluster) == third
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (fourth, third)
 
 
 def test_slow_gpu_model_does_not_challenge_the_cpu_champion(cluster):
@@ -271,7 +268,7 @@ def test_games_at_equal_simulations_do_not_count_for_the_cpu_title(fast_gpu_trac
     cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(0, 0, 20)))
     cluster.promote(winner)
     appoint(cluster)
-    assert find_opponent(cluster.state, cluster.state.models.rows[rival]) == winner
+    assert find_challenge(cluster.state, cluster.state.models.rows[rival]).holder == winner
 
 
 def test_rollback_of_a_champion_also_takes_its_cpu_title(fast_gpu_track):

@@ -4,7 +4,7 @@ import pytest
 
 from ringrift.node.pipeline.evaluation import budget
 from ringrift.node.runtime.settings import PipelineSettings
-from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.pipeline.evaluation import is_within_budget, schedule_evaluations
 from tests.support.node.pipeline.seeding import SeedLedger
 from tests.support.node.state.cluster import CONFIG
 
@@ -106,5 +106,5 @@ def test_imported_candidate_starts_without_the_budget(monkeypatch):
     trained = train(ledger, champion)
     imported = ledger.import_model()
     models = ledger.state.models.rows
-    assert budget.may_start_match(ledger.state, models[imported], PipelineSettings())
-    assert not budget.may_start_match(ledger.state, models[trained], PipelineSettings())
+    assert is_within_budget(ledger.state, models[imported], PipelineSettings())
+    assert not is_within_budget(ledger.state, models[trained], PipelineSettings())

@@ -1,22 +1,32 @@
 """Run the candidate controllers with `promotion.consensus=off`, which trusts every result."""
 
+import dataclasses
 import random
 
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
+from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
-from ringrift.node.state.commands import Command
+from ringrift.node.state.commands import AddWork, Command
+from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 
 
 def schedule_evaluations(
-    state: ClusterState, settings: PipelineSettings, unreachable=frozenset()
+    state: ClusterState, settings: PipelineSettings, unreachable=frozenset(), ratings=None
 ) -> list[Command]:
     """Run the `evaluation` controller."""
-    return _observe(_list_evaluators(state, settings, unreachable=unreachable)).schedule_matches()
+    evaluators = _list_evaluators(state, settings, unreachable=unreachable)
+    return _observe(dataclasses.replace(evaluators, ratings=ratings or {})).schedule_matches()
+
+
+def plan_matches(*arguments, **options) -> list[AddWork]:
+    """Return the matches that `schedule_evaluations` queues."""
+    return [it for it in schedule_evaluations(*arguments, **options) if isinstance(it, AddWork)]
 
 
 def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[Command]:
@@ -25,8 +35,14 @@ def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[
 
 
 def list_remaining_opponents(state: ClusterState, model: str) -> tuple[str, ...]:
-    source = UncertifiedSource(_list_evaluators(state), state.models.rows[model])
+    challenge = find_challenge(state, state.models.rows[model])
+    source = UncertifiedSource(_list_evaluators(state), challenge)
     return source.list_remaining_opponents()
+
+
+def is_within_budget(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+    """Return whether a candidate's next match may start, without any ratings."""
+    return may_start_match(state, find_challenge(state, model), settings, {})
 
 
 def _list_evaluators(

@@ -70,7 +70,8 @@ class Cluster:
                 state=sha(self.files - 1),
                 architecture=(TRUNKS | LOOKAHEAD_TRUNKS)[preset],
             )
-            claim = self.ledger.claim(node=command.target or ("gpu" if command.needs.gpu else "n"))
+            node = command.target or ("gpu" if command.needs.gpu else "n")
+            claim = self.ledger.claim(node=node, boot=self.state.members.rows[node].boot)
             self.do(c.CompleteWork(item=item, claim=claim.claim, outcome=outcome))
             self.do(c.ReportFiles(node="n", has=(outcome.model, outcome.state)))
             models[track] = outcome.model

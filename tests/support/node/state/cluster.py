@@ -356,6 +356,11 @@ def draw_random_command(ledger: Ledger, rng: random.Random) -> c.Command:
             c.JoinMember(node=node, name=node, boot_record=ephemeral),
             c.LeaveCluster(node=node, boot=boot, by=node),
         ]
+    if state.features.stored_titles:
+        holder = state.configs.rows[CONFIG].champion
+        options.append(
+            c.StartTest(config=CONFIG, model=models[-1], title="champion", holder=holder)
+        )
     frequent = (c.AddWork, c.ClaimWork, c.CompleteWork, c.RegisterShard)
     rare = (c.RevokeMember, c.AdmitMember)
     weights = [8 if isinstance(w, frequent) else 1 if isinstance(w, rare) else 2 for w in options]

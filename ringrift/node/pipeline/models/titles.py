@@ -1,0 +1,32 @@
+"""Read the titles that `state/titles.py` stores: their holders, and each track's reference."""
+
+from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
+from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, get_title
+from ringrift.wire.actions import TitleName
+
+
+def find_holder(state: ClusterState, config: str, title: TitleName) -> Model | None:
+    """Return a title's holder, or None before the first model that could hold it."""
+    if title == CPU_CHAMPION and not state.features.stored_titles:
+        champion = find_holder(state, config, CHAMPION)
+        if champion is None or not is_gpu_model(state, champion):
+            return champion
+    return state.models.rows.get(get_title(state.configs, config, title).holder or "")
+
+
+def find_reference(state: ClusterState, model: Model) -> Model | None:
+    """Return the title holder by which self-play, regressions and annealing judge a model's track.
+
+    That is a holder of the same track and architecture, preferably the champion. A track without
+    one is judged by the holder that its candidates play first.
+    """
+    champion = find_holder(state, model.config, CHAMPION)
+    served = find_holder(state, model.config, CPU_CHAMPION)
+    track = find_track(state, model)
+    for holder in filter(None, (champion, served)):
+        if find_track(state, holder) == track and not architectures_differ(holder, model):
+            return holder
+    return champion if is_gpu_model(state, model) else served
