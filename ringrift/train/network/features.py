@@ -406,7 +406,7 @@ def _explore_placements(look: LookaheadScratch, squares: Integers, hand: int) ->
         tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
     for cell in squares:
-        deep = turn.heights[cell] > 0
+        deep = int64(turn.heights[cell]) > 0
         if deep or not (tactical or contains(taken, cell)):
             explore_stack(
                 turn, cell, int64(1), turns.YES, deep, gains[PLACE_ONE, cell], gains[LAND]

@@ -73,8 +73,8 @@ def _list_landings(turn: Turn, step: int, stacks: int, variants: int) -> tuple[i
     origin = current[CELL] & 63
     cap = get_cap_height(current[PILE], current[HEIGHT])
     walls = project_onto_rays(rays, origin, turn.boards[uint64(step), WALLS])
-    blockers, weak = rays.edges[origin] | walls, int64(0)
-    stacks &= rays.aligned[origin]
+    blockers, weak = int64(rays.edges[origin]) | walls, int64(0)
+    stacks &= int64(rays.aligned[origin])
     while stacks:
         cell, stacks = lowest_square(stacks), remove_lowest(stacks)
         pile, height = get_stack(turn, step, cell)
@@ -108,7 +108,7 @@ def _select_first_moves(turn: Turn, free: int, variants: int, deep: bool) -> tup
     calm = cut_rays(rays, ~free | project_onto_rays(rays, origin, loud)) & free
     omitted, counts = calm, int64(0)
     if deep:
-        useful = turn.attackers[height] if turn.heights[origin] == 0 else int64(-1)
+        useful = int64(turn.attackers[height]) if turn.heights[origin] == 0 else int64(-1)
         omitted &= ~project_onto_rays(rays, origin, useful)
     for variant in range(MAX_PLACED):
         if variants >> variant & 1:
