@@ -265,9 +265,13 @@ def _compile_forced_moves(t: Tables) -> None:
     settle(t, new_state(t), scratch.moves, scratch.log, scratch)
 
 
+def _compile_planes(t: Tables) -> None:
+    planes = np.zeros((t.planes, t.height, t.width), dtype=np.float32)
+    write_planes(t, new_state(t), planes, new_scratch(t))
+
+
 def _compile_network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
-    write_planes(t, new_state(t), planes[0], new_scratch(t))
     network = FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))
     network.evaluate(planes, None, WIN_SHARE)
 
@@ -407,11 +411,12 @@ _PARTS = {
     "choices": _KernelGroup(_compile_choices, ("lists",)),
     "turns": _KernelGroup(_compile_forced_moves, ("choices", "moves")),
     "descent": _KernelGroup(_compile_leaf_selection, ("turns",)),
+    "planes": _KernelGroup(_compile_planes),
     "network": _KernelGroup(_compile_network),
     "roots": _KernelGroup(_compile_root_setup, ("turns",)),
-    "leaves": _KernelGroup(_compile_leaf_evaluation, ("network",)),
+    "leaves": _KernelGroup(_compile_leaf_evaluation, ("planes",)),
     "games": _KernelGroup(_play_sample_game, ("descent", "leaves", "roots")),
-    "outlook": _KernelGroup(partial(_compile_network, preset="scout"), ("network",)),
+    "outlook": _KernelGroup(partial(_compile_network, preset="scout")),
     "baselines": _KernelGroup(_compile_baselines, ("turns",)),
     "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
     "gradients": _KernelGroup(_compile_gradients, ("outlook",)),
@@ -425,6 +430,8 @@ MATCHES = tuple(part for part in ALL if part != "rows")
 _LOOKAHEAD = ("outlook", "simulations")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", *_LOOKAHEAD))
 """The kernel groups needed for the first self-play games."""
+_LOOKAHEAD_SELFPLAY = (*(part for part in SELFPLAY if part != "network"), *_LOOKAHEAD)
+"""Self-play with `scout` does not wait for the kernels of `tiny`."""
 _TRAINING = (*SELFPLAY, "outlook", "gradients", "rows")
 
 
@@ -434,7 +441,7 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
             uses_lookahead = weights is not None and has_lookahead(Path(weights.path))
-            return (*SELFPLAY, *_LOOKAHEAD, *large) if uses_lookahead else SELFPLAY
+            return (*_LOOKAHEAD_SELFPLAY, *large) if uses_lookahead else SELFPLAY
         case SelfplayJob():
             return MATCHES
         case EvaluationJob():

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 import ringrift
+from ringrift.builtin import get_model_path
 from ringrift.engine import jit
 from ringrift.train.base.context import JobContext
 from ringrift.train.runner import precompile
-from ringrift.wire.job import JobLine, Progress
+from ringrift.wire.job import JobLine, Progress, SelfplayJob, TrainingJob, Weights
 from tests.support.replacing import ObjectPatcher
 
 
@@ -63,12 +64,26 @@ def test_job_compiles_unlocked_groups_then_waits_until_stopped(cache: Path) -> N
     with (cache / "compiled-lists.lock").open("w") as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         precompile.compile_kernels(
-            make_context(lines, [False] * 4 + [True]), waits.append, precompile.SELFPLAY
+            make_context(lines, [False] * 5 + [True]), waits.append, precompile.SELFPLAY
         )
-    assert precompile.is_compiled(("network", "leaves"))
+    assert precompile.is_compiled(("planes", "network", "leaves"))
     assert not any(precompile.is_compiled((part,)) for part in ("lists", "turns", "roots", "games"))
-    assert progress_counts(lines) == [(done, len(precompile.SELFPLAY)) for done in (0, 1, 2, 2, 2)]
+    counts = (0, 1, 2, 3, 3, 3)
+    assert progress_counts(lines) == [(done, len(precompile.SELFPLAY)) for done in counts]
     assert len(waits) == 2
+
+
+@pytest.mark.parametrize("config", ["hex8_2p", "square19_2p"])
+def test_required_groups_include_their_dependencies(config: str) -> None:
+    scout = Weights("0" * 64, str(get_model_path(config)))
+    common = {"config": config, "run_id": "0" * 32, "out_dir": ""}
+    for job in (
+        SelfplayJob(games=1, **common),
+        SelfplayJob(games=1, weights=scout, **common),
+        TrainingJob(shards=(), new_rows=1, **common),
+    ):
+        groups = set(precompile.required_kernels(job))
+        assert all(groups.issuperset(precompile._PARTS[group].after) for group in groups)
 
 
 def test_job_that_finishes_the_required_groups_starts_at_once(cache: Path) -> None:
