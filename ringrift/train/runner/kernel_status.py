@@ -23,6 +23,7 @@ GROUPS = (
     "choices",
     "turns",
     "descent",
+    "planes",
     "network",
     "roots",
     "leaves",
@@ -30,6 +31,7 @@ GROUPS = (
     "outlook",
     "baselines",
     "rows",
+    "simulations",
 )
 """The names of the kernel groups that `precompile` defines."""
 
