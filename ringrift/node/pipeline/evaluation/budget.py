@@ -55,7 +55,7 @@ def may_start_match(
 
 
 def is_likely_winner(state: ClusterState, challenge: Challenge, ratings: Ratings) -> bool:
-    """Return whether a candidate leads clearly, or has begun its matches for the first promotion.
+    """Return whether a candidate leads clearly, or is playing for the first promotion.
 
     Until it has played, its track's rating counts. An imported model is assumed to lead, because
     an operator chose it.

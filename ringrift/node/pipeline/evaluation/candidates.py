@@ -163,7 +163,7 @@ class Candidates:
                 yield next(iter(challengers), None), skipped
 
     def _rank(self, challenge: Challenge) -> tuple[bool, ...]:
-        """Rank a test that has begun first, and then the tests that need not wait."""
+        """Rank a running test first, and then the tests that need not wait."""
         if is_running(self._state, challenge):
             return ()
         return (

@@ -1,6 +1,6 @@
 """Decide which title a candidate plays for, and in which order a title's candidates are tested.
 
-A small model plays for the CPU title, and the winner goes on to play the champion. A GPU model
+A small model plays for the CPU title, and the winner then plays the champion. A GPU model
 plays the champion, unless it is fast enough to be served and its track is due a try at that.
 """
 

@@ -18,10 +18,10 @@ def find_holder(state: ClusterState, config: str, title: TitleName) -> Model | N
 
 
 def find_reference(state: ClusterState, model: Model) -> Model | None:
-    """Return the title holder by which self-play, regressions and annealing judge a model's track.
+    """Return the title holder that self-play, regressions and annealing compare a track with.
 
     That is a holder of the same track and architecture, preferably the champion. A track without
-    one is judged by the holder that its candidates play first.
+    one is compared with the holder that its candidates play first.
     """
     champion = find_holder(state, model.config, CHAMPION)
     served = find_holder(state, model.config, CPU_CHAMPION)
