@@ -22,12 +22,14 @@ from ringrift.node.state.messages import Message, Text
 from ringrift.node.state.queue_index import StateIndex
 from ringrift.node.state.results import Done, Effect, Queued, Refused
 from ringrift.node.state.table import Table
+from ringrift.node.state.time_index import TimeIndex
 from ringrift.node.state.work import (
     MAX_EXCLUDED,
     MAX_ITEMS_V15,
     MAX_LIVE_ITEMS_V15,
     MAX_PENDING,
     Claim,
+    EvaluationWork,
     Item,
     Kind,
     SelfplayOutcome,
@@ -149,15 +151,18 @@ class WorkQueue:
 
     Attributes:
         finished_bytes: The encoded size of the finished items.
+        times: The time that the completed items took.
     """
 
     def __init__(self, store: Callable[[Text], Text]) -> None:
         self._store = store
         self.rows: Table[int, Item] = Table("work")
         self.finished_bytes = 0
+        self.times = TimeIndex()
         self._live = LiveIndex()
         self._states = StateIndex()
         self._by_config_and_kind: dict[tuple[str, Kind], dict[int, None]] = {}
+        self._by_candidate: dict[str, dict[int, None]] = {}
 
     def pending(self) -> Iterator[Item]:
         """Iterate over pending items in claim order: by priority, then age."""
@@ -205,6 +210,11 @@ class WorkQueue:
     def matching(self, config: str, kind: Kind) -> Iterator[Item]:
         """Iterate over a configuration's items of one kind, in any state, oldest first."""
         return (self.rows[item] for item in self._by_config_and_kind.get((config, kind), ()))
+
+    def list_matches(self, candidate: str) -> list[tuple[Item, EvaluationWork]]:
+        """Return a model's own matches in any state, oldest first, with their payloads."""
+        items = map(self.rows.__getitem__, self._by_candidate.get(candidate, ()))
+        return [(it, it.payload) for it in items if isinstance(it.payload, EvaluationWork)]
 
     def live(self, config: str, kind: Kind) -> list[Item]:
         """Return a configuration's unfinished items of one kind, pending before claimed."""
@@ -355,7 +365,10 @@ class WorkQueue:
         for item in evicted:
             row = self.rows[item]
             _discard(self._by_config_and_kind, (row.config, row.kind), item)
+            if isinstance(row.payload, EvaluationWork):
+                _discard(self._by_candidate, row.payload.candidate, item)
             self._states.remove(row)
+            self.times.remove(row)
             self.finished_bytes -= self.rows.row_size(item)
             del self.rows[item]
         return Effect(Done.of("items_evicted", count=len(evicted)))
@@ -388,8 +401,11 @@ class WorkQueue:
     def index_row(self, item: Item) -> None:
         """Add a newly inserted row to the secondary indexes."""
         self._by_config_and_kind.setdefault((item.config, item.kind), {})[item.id] = None
+        if isinstance(item.payload, EvaluationWork):
+            self._by_candidate.setdefault(item.payload.candidate, {})[item.id] = None
         self._live.add(item)
         self._states.add(item)
+        self.times.add(item)
         if not item.live:
             self.finished_bytes += self.rows.row_size(item.id)
 
@@ -413,6 +429,13 @@ class WorkQueue:
             item: group for group, items in self._by_config_and_kind.items() for item in items
         }
         assert listed == {item: (row.config, row.kind) for item, row in self.rows.items()}
+        times = TimeIndex()
+        for item in self.rows.values():
+            times.add(item)
+        assert times == self.times
+        assert {item for items in self._by_candidate.values() for item in items} == {
+            item.id for item in self.rows.values() if item.kind == "evaluation"
+        }
         assert self.live_count == sum(item.live for item in self.rows.values())
         assert self.live_count == self.count("pending") + self.count("claimed")
         assert self.live_count <= MAX_LIVE_ITEMS_V15 and len(self.rows) <= MAX_ITEMS_V15

@@ -446,6 +446,11 @@ class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, a
     gflop: Count | UnsetType = UNSET
     gpu_memory_bytes: Count | UnsetType = UNSET
 
+    @property
+    def is_large(self) -> bool:
+        """Whether the item's model is too large for some nodes."""
+        return self.gpu or self.gflop is not UNSET
+
     def __repr__(self) -> str:
         # The audit log stores this text, so unset fields must not appear in it.
         values = ((name, getattr(self, name)) for name in self.__struct_fields__)

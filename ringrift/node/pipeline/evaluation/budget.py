@@ -11,16 +11,15 @@ from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.evaluation.matches import Challenge, choose_equal_time
 from ringrift.node.pipeline.models.ratings import UNRATED
-from ringrift.node.pipeline.training.trainers import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_training_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
+from ringrift.node.state.time_index import WorkGroup
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.panel.verdict import find_median_report
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM
 from ringrift.wire.views import RatingView
-from ringrift.wire.work_kinds import WORK_KINDS
 
 DISCOUNT_FACTOR = 4
 """Matches against baselines and imported models are this much cheaper.
@@ -118,56 +117,33 @@ def measure_core_time(state: ClusterState, config: str) -> CoreTime:
     """
     simulation_s = estimate_simulation_cost_s(state, config)
     rating_s = evaluation_s = other_s = 0.0
-    for kind in WORK_KINDS:
-        for item in state.work.select("completed", kind, config):
-            if item.claim is not None and item.ended_at_ms is not None:
-                seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
-                seconds = max(seconds, simulation_s * _count_simulations(item))
-                core_s = seconds * _count_cores(state, item.claim.node, item)
-                if is_automatic_rating_match(item):
-                    rating_s += core_s
-                elif _is_promotion_match(item):
-                    charged_s = core_s / (DISCOUNT_FACTOR if _is_discounted(state, item) else 1)
-                    evaluation_s += charged_s
-                    other_s += core_s - charged_s
-                else:
-                    # Only the last attempt is timed. Where hosts vanish every few minutes, the
-                    # lost attempts play over a third of the games.
-                    other_s += core_s * max(1, item.attempts)
+    for group, time in state.work.times.get_groups(config).items():
+        core_s = max(time.ms / 1000, simulation_s * time.simulations) * _count_cores(state, group)
+        if group.is_automatic_rating:
+            rating_s += core_s
+        elif group.opponent is None:
+            other_s += core_s  # Requested matches count here, or they could use up the budget.
+        else:
+            charged_s = core_s / (DISCOUNT_FACTOR if _is_discounted(state, group.opponent) else 1)
+            evaluation_s += charged_s
+            other_s += core_s - charged_s
     # A separate running total could round to less than its parts, which exceeds even a share of 1.
     return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
 
 
-def _is_discounted(state: ClusterState, item: Item) -> bool:
+def _is_discounted(state: ClusterState, opponent: str) -> bool:
     """Return whether a promotion match's opponent was not trained by this cluster."""
-    work = item.payload
-    assert isinstance(work, EvaluationWork)
-    if (opponent := state.models.rows.get(work.opponent)) is None:
-        return work.opponent in (HEURISTIC, RANDOM)
-    return opponent.imported is not UNSET
+    model = state.models.rows.get(opponent)
+    return opponent in (HEURISTIC, RANDOM) if model is None else model.imported is not UNSET
 
 
-def _count_simulations(item: Item) -> int:
-    """Return a self-play item's games times its search budget, or 0 for other work."""
-    if isinstance(item.payload, SelfplayWork) and isinstance(item.outcome, SelfplayOutcome):
-        return item.outcome.games * item.payload.full_simulations
-    return 0
-
-
-def is_automatic_rating_match(item: Item) -> bool:
-    """Return whether an item is a rating match that the leader has queued."""
-    return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
-
-
-def _is_promotion_match(item: Item) -> bool:
-    """Exclude the matches that members request, which could otherwise use up the budget forever."""
-    return isinstance(item.payload, EvaluationWork) and not item.payload.rating
-
-
-def _count_cores(state: ClusterState, node: str, item: Item) -> float:
+def _count_cores(state: ClusterState, group: WorkGroup) -> float:
     """Return the number of cores that a node uses for an item, or 1 for an unknown node."""
-    member = state.members.rows.get(node)
+    member = state.members.rows.get(group.node)
     if member is None or member.boot_record is None:
         return 1
     abilities = member.boot_record.abilities
-    return count_required_slots(item, abilities.slots) * abilities.cores / abilities.slots
+    slots = 1
+    if group.kind == "training":
+        slots = count_training_slots(abilities.slots, is_large=group.is_large)
+    return slots * abilities.cores / abilities.slots

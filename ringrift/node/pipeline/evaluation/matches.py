@@ -44,14 +44,8 @@ class Challenge(NamedTuple):
 
 def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
     """Return a candidate's ordinary promotion matches in any state, with their payloads."""
-    return [
-        (item, item.payload)
-        for item in state.work.matching(model.config, "evaluation")
-        if isinstance(item.payload, EvaluationWork)
-        and item.payload.candidate == model.sha256
-        and not item.payload.rating
-        and item.payload.task is UNSET
-    ]
+    matches = state.work.list_matches(model.sha256)
+    return [(item, work) for item, work in matches if not work.rating and work.task is UNSET]
 
 
 def choose_test(state: ClusterState) -> SequentialTest:

@@ -24,7 +24,6 @@ from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork
 from ringrift.train.feedback.boosts import MAX_BOOST
 from ringrift.train.feedback.curriculum import (
     MAX_WEIGHT,
@@ -232,11 +231,8 @@ def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) ->
     """
     ended = (
         item.ended_at_ms or 0
-        for item in state.work.matching(model.config, "evaluation")
-        if item.state == "completed"
-        and isinstance(item.payload, EvaluationWork)
-        and item.payload.candidate == model.sha256
-        and not item.payload.rating
+        for item, work in state.work.list_matches(model.sha256)
+        if item.state == "completed" and not work.rating
     )
     return max(0, now_ms - max(ended, default=model.at_ms)) / 1000
 

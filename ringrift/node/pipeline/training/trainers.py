@@ -9,13 +9,11 @@ from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import Final
 
-from msgspec import UNSET
-
 from ringrift.node.state.capacity import find_missing_capability
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Needs
+from ringrift.node.state.work import Item
 from ringrift.train.stats.schedule import training_core_count
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 
@@ -31,7 +29,7 @@ def count_required_slots(item: Item, slots: int) -> int:
     """Return the slots that an item occupies: up to a quarter of a node for training, else 1."""
     if item.kind != "training":
         return 1
-    return _count_training_slots(slots, is_large=_is_large(item.needs))
+    return count_training_slots(slots, is_large=item.needs.is_large)
 
 
 def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[str]) -> str | None:
@@ -49,7 +47,7 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
     }
     if len(capable) < 2 or not state.features.concurrent_tracks:
         return None
-    is_large = _is_large(job.needs)
+    is_large = job.needs.is_large
     on_gpu = is_large and any(boot.abilities.gpu for boot in capable.values())
     speeds = {node: _get_speed(boot.abilities, on_gpu) for node, boot in capable.items()}
     min_speed = MIN_SPEED_FRACTION * max(speeds.values())
@@ -69,7 +67,7 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
         if is_large:
             return sum(sizes)
         slots = capable[node].abilities.slots
-        used = sum(_count_training_slots(slots, is_large=large) for large in (*sizes, False))
+        used = sum(count_training_slots(slots, is_large=large) for large in (*sizes, False))
         return max(0.5, used / slots)  # Nodes that keep half of their slots are equally good.
 
     def rank(node: str) -> tuple[float, bool, bool, bool, bool, bytes]:
@@ -90,11 +88,8 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
     return min(eligible, key=rank)
 
 
-def _is_large(needs: Needs) -> bool:
-    return needs.gpu or needs.gflop is not UNSET
-
-
-def _count_training_slots(slots: int, *, is_large: bool) -> int:
+def count_training_slots(slots: int, *, is_large: bool) -> int:
+    """Return the slots that a training job occupies on a node with `slots` slots."""
     quarter = training_core_count(slots)
     return quarter if is_large else min(quarter, MAX_SMALL_MODEL_SLOTS)
 
@@ -115,7 +110,7 @@ def _find_trainer(
 
 def _iter_trainers(state: ClusterState, config: str, is_large: bool) -> Iterator[str | None]:
     for item in sorted(state.work.live(config, "training"), key=lambda item: -item.id):
-        if _is_large(item.needs) == is_large:
+        if item.needs.is_large == is_large:
             yield item.target if item.claim is None else item.claim.node
     for track in sorted(state.models.list_tracks(config)):
         for model in islice(state.models.newest_of_track(config, track), RECENT_JOBS):

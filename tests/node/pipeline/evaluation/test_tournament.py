@@ -117,7 +117,8 @@ def test_lost_attempts_earn_budget():
     ledger = ledger_with_champions(selfplay_s=2_000)
     before_s = measure_core_time(ledger.state, CONFIG).total_s
     (item,) = ledger.state.work.select("completed", "selfplay", CONFIG)
-    ledger.state.work.rows[item.id] = replace(item, attempts=2)
+    ledger.state.work.times.remove(item)
+    ledger.state.work.times.add(replace(item, attempts=2))
     assert measure_core_time(ledger.state, CONFIG).total_s == pytest.approx(2 * before_s, rel=0.05)
 
 
