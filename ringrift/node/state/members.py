@@ -191,6 +191,10 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
         return self.boot_record is not None and self.boot_record.abilities.gpu is not None
 
     @property
+    def slots(self) -> int:
+        return 0 if self.boot_record is None else self.boot_record.abilities.slots
+
+    @property
     def boot(self) -> int:
         """The latest boot number, or 0 if the node never started."""
         return 0 if self.boot_record is None else self.boot_record.boot

@@ -8,6 +8,7 @@ With `promotion.consensus=auto` and several evaluators, the leader assigns the c
 nodes, and the test must also pass without any one of them.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace as replace_test
 from functools import cached_property
@@ -301,16 +302,19 @@ class UncertifiedSource:
         assert self._champion is not None
         work = self._build_work(self._champion)
         running = [(item, it) for item, it in self._live if it.opponent == self._champion]
-        busy = {item.claim.node if item.claim else item.target for item, _ in running}
+        busy = Counter(item.claim.node if item.claim else item.target for item, _ in running)
         played = self._count_openings()
         # Half-length chunks lose less when a node leaves, and two complete the first analysis.
         openings = self._choose_chunk_openings(parts=2)
         limit = max(MIN_CONCURRENT_CHUNKS, played // (2 * openings))
-        idle = [row for row in self._nodes if row.id not in busy and not self._is_ahead(row.id)]
+        nodes = [row for row in self._nodes if not self._is_ahead(row.id)]
         # A CPU's games with a GPU model cost many times more, so only a winner is worth them.
         is_on_gpu = is_gpu_model(self._state, self.model) and any(it.has_gpu for it in self._nodes)
         if is_on_gpu and self._confirmation is None:
-            idle = [row for row in idle if row.has_gpu]
+            nodes = [row for row in nodes if row.has_gpu]
+        # The confirmation may rest on a single slow node, which therefore uses all its slots.
+        turns = range(1 if self._confirmation is None else limit)
+        idle = [row for turn in turns for row in nodes if busy[row.id] <= turn < row.slots]
         start = played + sum(it.openings for _, it in running)
         for row in idle[: max(0, limit - len(running))]:
             yield replace(work, openings=openings, first_opening=start), row

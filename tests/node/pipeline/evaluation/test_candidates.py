@@ -424,3 +424,16 @@ def test_cpu_confirms_a_gpu_model_only_if_it_wins_and_the_match_is_short(
         cluster.boot(node, 2, abilities=replace(make_abilities(), core_gflops=core_gflops))
     verdict = cluster.run(train_on_gpu(cluster, strength))
     assert (verdict.decision, verdict.nodes) == expected
+
+
+@pytest.mark.parametrize("slots", [1, 2])
+def test_only_confirming_node_plays_a_chunk_in_each_slot(slots):
+    cluster = PanelCluster(1)
+    cluster.crown()
+    cluster.boot("n", 2, abilities=replace(make_abilities(), core_gflops=100, slots=slots))
+    train_on_gpu(cluster, STRONG)
+    cluster.lead()
+    while cluster.run_job("gpu"):
+        assert len(cluster.state.work.live(CONFIG, "evaluation")) == 0
+        cluster.lead()
+    assert [item.target for item in cluster.state.work.live(CONFIG, "evaluation")] == ["n"] * slots
