@@ -1,16 +1,16 @@
 """The costs of each game configuration.
 
-CPU times and sizes were measured with the built-in models on one AMD EPYC core, from 32 games on
-the small boards and 4 to 8 on the large ones. GPU times are best-case estimates from the operations
-and memory traffic of `v3`, and have not been measured.
+`python -m benchmarks.simulator_costs` measured the CPU times and sizes with the built-in models on
+one core of a 2.0 GHz Xeon, from 48 games on the small boards and 6 on the large ones. GPU times are
+best-case estimates from the operations and memory traffic of `v3`, and have not been measured.
 """
 
 from typing import Final, NamedTuple
 
 MEASURED_SIMULATIONS: Final = 12
-CORE_GFLOPS: Final = 80
-GPU_MODEL_CELL_S: Final = 1 / 196 / 61
-"""`v3` evaluates 196 positions of 61 cells per second on one core."""
+CORE_GFLOPS: Final = 35
+GPU_MODEL_CELL_S: Final = 1 / 91 / 61
+"""`v3` evaluates 91 positions of 61 cells per second on one core."""
 H100_GFLOPS: Final = 100_000
 GPU_STEP_S: Final = 0.018
 """The CPU time of launching the kernels of one training step."""
@@ -66,24 +66,24 @@ class BoardCost(NamedTuple):
 
 
 GAME_COSTS: Final = {
-    "hex8_2p": GameCost(54, 43, 420, 68, 141, 693, 121, 30, 64, 55),
-    "hex8_3p": GameCost(87, 87, 829, 59, 145, 668, 143, 34, 60, 52),
-    "hex8_4p": GameCost(70, 70, 662, 52, 147, 668, 133, 42, 54, 68),
-    "square8_2p": GameCost(30, 25, 235, 71, 146, 722, 185, 35, 89, 42),
-    "square8_3p": GameCost(46, 46, 440, 73, 164, 715, 163, 53, 77, 62),
-    "square8_4p": GameCost(52, 51, 505, 77, 167, 760, 193, 63, 65, 71),
-    "square19_2p": GameCost(79, 78, 749, 350, 421, 2960, 552, 175, 147, 241),
-    "square19_3p": GameCost(78, 78, 755, 394, 447, 3250, 1021, 220, 246, 292),
-    "square19_4p": GameCost(36, 36, 350, 304, 503, 2790, 1042, 488, 307, 690),
-    "hexagonal_2p": GameCost(199, 176, 1797, 476, 627, 4162, 760, 339, 161, 571),
-    "hexagonal_3p": GameCost(290, 290, 2964, 556, 692, 4520, 863, 435, 185, 713),
-    "hexagonal_4p": GameCost(163, 162, 1650, 402, 583, 3680, 944, 383, 157, 639),
+    "hex8_2p": GameCost(56, 44, 426, 67, 143, 710, 199, 118, 180, 91),
+    "hex8_3p": GameCost(78, 77, 685, 41, 107, 615, 231, 85, 112, 53),
+    "hex8_4p": GameCost(69, 68, 597, 37, 113, 644, 216, 86, 119, 69),
+    "square8_2p": GameCost(35, 28, 275, 70, 122, 724, 334, 160, 236, 133),
+    "square8_3p": GameCost(56, 55, 523, 61, 123, 701, 268, 112, 182, 75),
+    "square8_4p": GameCost(56, 54, 514, 53, 125, 719, 216, 127, 141, 77),
+    "square19_2p": GameCost(234, 224, 2097, 529, 409, 3789, 720, 298, 259, 274),
+    "square19_3p": GameCost(289, 289, 2761, 484, 504, 3773, 803, 342, 366, 419),
+    "square19_4p": GameCost(118, 118, 1108, 322, 462, 3009, 919, 390, 247, 547),
+    "hexagonal_2p": GameCost(295, 295, 2860, 627, 686, 4483, 1009, 340, 398, 498),
+    "hexagonal_3p": GameCost(438, 437, 4202, 373, 400, 3655, 941, 312, 250, 545),
+    "hexagonal_4p": GameCost(620, 620, 5918, 297, 442, 3463, 973, 372, 384, 780),
 }
 _BOARD_COSTS: Final = {
-    "hex8": BoardCost(45, 260, 7.0, 22.9),
-    "square8": BoardCost(45, 276, 3.8, 14.6),
-    "square19": BoardCost(100, 1_061, 21.7, 82.2),
-    "hexagonal": BoardCost(100, 1_477, 54.2, 176.2),
+    "hex8": BoardCost(83, 303, 7.0, 22.9),
+    "square8": BoardCost(83, 369, 3.8, 14.6),
+    "square19": BoardCost(198, 932, 21.7, 82.2),
+    "hexagonal": BoardCost(209, 1614, 54.2, 176.2),
 }
 
 
