@@ -149,7 +149,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     Attributes:
         shards: The input shards, oldest first.
         new_rows: The number of full-search samples that no earlier training job has seen.
-        parent: The starting model. None uses random weights seeded by `run_id`.
+        parent: The starting model. None uses `teacher`, or else random weights seeded by `run_id`.
         max_reuse: The maximum ratio of samples drawn to `new_rows`. The actual ratio is reported.
         window_rows: Train on the whole games that hold this many of the newest full-search samples.
         parent_state: The parent's optimizer state and raw weights. None starts a new optimizer.
@@ -169,6 +169,8 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         max_seconds: Publish the model after training for this long, even if samples remain.
         lookahead_version: Raise the version of the model's lookahead features to this, if it has
             any. The parent's weights and optimizer state carry over.
+        teacher: A model of another architecture, if there is no parent. The new network copies its
+            weights if they fit, and otherwise imitates it before training on the samples.
     """
 
     out_dir: Path
@@ -194,6 +196,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     fine_tune: bool = False
     max_seconds: Annotated[float, msgspec.Meta(gt=0)] | None = None
     lookahead_version: LookaheadVersion = 1
+    teacher: Weights | None = None
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):

@@ -7,18 +7,38 @@ the identity (Chen et al., "Net2Net", 2016). Training then brings both into use.
 import math
 
 import torch
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 from torch import Tensor
 
 from ringrift.train.network import Architecture, Network
 from ringrift.train.network.layers import BoardConvolution, HexFilter
 
-_SIZES = ("blocks", "channels", "value_channels", "value_hidden")
-_EQUAL_FIELDS = ("stem", "outlook", "lookahead_version", "owner", "eliminations")
+_GROWING_FIELDS = (
+    "blocks",
+    "channels",
+    "value_channels",
+    "value_hidden",
+    "owner",
+    "eliminations",
+)
+_STEM = "trunk.stem.filter."
 _BRANCH_OUTPUTS = ("second.norm.weight", "pooling.bias.weight")
 """With these tensors at zero, a residual block or a pooling branch adds nothing."""
 _INITIAL_FILTER_NORM = math.sqrt(2)
 """The expected norm of one output channel's weights after He initialization."""
+
+
+def make_room(source: Architecture, target: Architecture) -> dict[str, int] | None:
+    """Return the sizes of minor layers with which `target` can copy `source`, or else None.
+
+    `v3` has a far larger trunk than `scout`, but a narrower value head.
+    """
+    changes = {
+        "value_channels": max(source.value_channels, target.value_channels),
+        "value_hidden": max(source.value_hidden, target.value_hidden),
+        "squeeze": min(target.squeeze, target.channels // max(1, _count_squeezed(source))),
+    }
+    return changes if can_copy_weights(source, replace(target, **changes)) else None
 
 
 def can_copy_weights(source: Architecture, target: Architecture) -> bool:
@@ -29,9 +49,10 @@ def can_copy_weights(source: Architecture, target: Architecture) -> bool:
     old = asdict(source)
     new = asdict(target)
     return (
-        all(old[field] <= new[field] for field in _SIZES)
-        and all(old[field] == new[field] for field in _EQUAL_FIELDS)
+        all(old[field] <= new[field] for field in _GROWING_FIELDS)
+        and (source.outlook, source.lookahead_version) == (target.outlook, target.lookahead_version)
         and not any(it.attention or it.scalars for it in (source, target))
+        and source.stem in (1, target.stem)
         and source.pooling_every in (0, target.pooling_every)
         and bool(source.squeeze) == bool(target.squeeze)
         and _count_squeezed(source) <= _count_squeezed(target)
@@ -53,8 +74,11 @@ def copy_weights(source: Network, target: Network) -> None:
     old = source.architecture
     assert can_copy_weights(old, target.architecture), (old, target.architecture)
     trained = _shrink_filters(source)
+    (stem,) = (tensor for name, tensor in trained.items() if name.startswith(_STEM))
     for name, tensor in target.state_dict().items():
-        if name in trained:
+        if name.startswith(_STEM) and old.stem < target.architecture.stem:
+            _copy_to_center(stem, tensor)
+        elif name in trained:
             groups = _count_input_groups(source, name)
             _copy_corner(_split_inputs(trained[name], groups), _split_inputs(tensor, groups))
         elif name.endswith(_BRANCH_OUTPUTS):
@@ -97,6 +121,15 @@ def _count_input_groups(network: Network, name: str) -> int:
 
 def _split_inputs(tensor: Tensor, groups: int) -> Tensor:
     return tensor if groups == 1 else tensor.view(len(tensor), groups, -1)
+
+
+def _copy_to_center(source: Tensor, target: Tensor) -> None:
+    """Copy a 1 x 1 filter to the center tap of a larger one, whose other taps start at zero."""
+    outputs, inputs = source.shape
+    is_square = target.dim() == 4
+    taps = target.flatten(2).mT if is_square else target.view(len(target), -1, inputs)
+    taps[:outputs] = 0
+    taps[:outputs, taps.shape[1] // 2] = source
 
 
 def _copy_corner(source: Tensor, target: Tensor) -> None:

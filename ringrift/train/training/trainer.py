@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 import numpy as np
 import torch
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
@@ -25,7 +26,7 @@ from ringrift.train.base.artifacts import Artifact
 from ringrift.train.base.context import derive_seed
 from ringrift.train.base.cuda import is_out_of_memory
 from ringrift.train.base.gpus import GpuOutOfMemoryError
-from ringrift.train.data.batches import BatchBuilder, prepare_for_gpu
+from ringrift.train.data.batches import Batch, BatchBuilder, prepare_for_gpu
 from ringrift.train.data.dataset import Dataset
 from ringrift.train.data.exports import export_missing
 from ringrift.train.data.loader import BatchLoader, BatchPlan
@@ -33,7 +34,7 @@ from ringrift.train.data.sample_cache import SampleKind, prune_exports
 from ringrift.train.data.window import MappedWindow, open_window
 from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.conversion import upgrade_lookahead
-from ringrift.train.network import Network, initial_network
+from ringrift.train.network import Network
 from ringrift.train.network.fused import is_small
 from ringrift.train.network.fused_training import can_fuse_training
 from ringrift.train.network.weights import (
@@ -48,6 +49,7 @@ from ringrift.train.network.weights import (
     save_state,
     save_weights,
 )
+from ringrift.train.training import imitation
 from ringrift.train.training.distributed import ProcessGroup, single_process_group
 from ringrift.train.training.learner import (
     TERMS,
@@ -58,6 +60,7 @@ from ringrift.train.training.learner import (
     choose_average_half_life,
     sum_target_entropy,
 )
+from ringrift.train.training.new_networks import create_network
 from ringrift.train.training.validation import ModelCheckError, check_model
 from ringrift.train.training.value_targets import choose_value_recipe
 from ringrift.wire.job import (
@@ -67,6 +70,7 @@ from ringrift.wire.job import (
     Progress,
     TrainingDone,
     TrainingJob,
+    Weights,
 )
 
 CHECKPOINT_INTERVAL_S = 20.0
@@ -127,13 +131,16 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
     if budget < 1:
         raise TrainingError(f"There are no new samples to train on (new_rows is {job.new_rows}).")
     config = Config.parse(job.config)
-    learner = _create_learner(job, config, around.team)
+    learner, teacher = _create_learner(job, config, around.team)
     before = {name: tensor.clone() for name, tensor in learner.average.state_dict().items()}
     window = _load_window(job, config, around)
     if window is None:
         return None
     run = _TrainingLoop(job, learner, window, budget, around)
     with closing(run.loader):
+        must_imitate = teacher is not None and not run.has_checkpoint
+        if must_imitate and not _imitate(job, learner, teacher, window, around):
+            return None
         if not run.train() or not around.team.is_main:
             return None
     _check_divergence(learner, config)
@@ -169,6 +176,26 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
     )
 
 
+def _imitate(
+    job: TrainingJob,
+    learner: Learner,
+    teacher: Network,
+    window: MappedWindow,
+    context: TrainingContext,
+) -> bool:
+    """Train on a teacher's outputs. Return False if stopped, which saves no checkpoint."""
+    phase = replace(
+        job,
+        checkpoint_dir=None,
+        max_seconds=job.max_seconds and imitation.MAX_TIME_FRACTION * job.max_seconds,
+    )
+    budget = min(imitation.MAX_SAMPLES, imitation.MAX_REUSE * window.counts[SampleKind.FULL])
+    relabel = partial(imitation.relabel_batch, teacher.to(learner.team.device), window.config)
+    run = _TrainingLoop(phase, learner, window, budget, context, relabel)
+    with closing(run.loader):
+        return run.train()
+
+
 def compute_validation_losses(
     learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
 ) -> tuple[float | None, ...]:
@@ -202,8 +229,10 @@ class _TrainingLoop:
         window: MappedWindow,
         budget: int,
         context: TrainingContext,
+        relabel: Callable[[Batch], Batch] = lambda batch: batch,
     ) -> None:
         self.job, self._learner, self._context = job, learner, context
+        self._relabel = relabel
         self._seed, group = int(job.run_id, 16), context.team
         drawn = window.draw(budget, job.weighting, dict(job.source_elos), seed=self._seed)
         # Drop the last batch if it has fewer samples than there are ranks.
@@ -218,7 +247,7 @@ class _TrainingLoop:
             self.drawn, job.batch_size, recipe.td_share, self._seed, group.rank, group.size
         )
         self.steps = self._plan.steps
-        learner.average_half_life = choose_average_half_life(budget, job.batch_size)
+        self._half_life = choose_average_half_life(budget, job.batch_size)
         if group.device.type == "cuda":
             a = learner.network.architecture
             prepare = partial(
@@ -233,6 +262,7 @@ class _TrainingLoop:
         self._counts: list[tuple[float, ...]] = []
         self.micro_batches = context.team.parts
         self._checkpoint, self._dataset = _checkpoint_path(job, window), window.sha256
+        self.has_checkpoint = False
         self._next_step = self._resume()
 
     def train(self) -> bool:
@@ -240,6 +270,7 @@ class _TrainingLoop:
         clock, group = self._context.clock, self._context.team
         started_at = reported = saved = clock()
         limit_s = self.job.max_seconds or math.inf
+        self._learner.average_half_life = self._half_life
         first = self._next_step
         for step in range(first, self.steps):
             if group.any(self._context.stop()):
@@ -285,7 +316,7 @@ class _TrainingLoop:
             try:
                 batches = self.loader.load(step, self.micro_batches)
                 step_losses = learner.forward_backward(
-                    [batch.to(learner.team.device) for batch in batches], learning
+                    [self._relabel(batch.to(learner.team.device)) for batch in batches], learning
                 )
                 break
             except RuntimeError as error:
@@ -348,6 +379,7 @@ class _TrainingLoop:
             self._learner.restore(tensors, metadata.rows)
         except (RuntimeError, KeyError) as error:
             raise self._discard_checkpoint() from error
+        self.has_checkpoint = True
         self._sums, self._counts = metadata.sums, metadata.counts
         self._monitor, self.loss_spikes = LossMonitor(*metadata.monitor), metadata.loss_spikes
         return metadata.step
@@ -390,25 +422,33 @@ class _TrainingLoop:
         )
 
 
-def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Learner:
-    if job.parent is None:
-        seed, heads = int(job.run_id, 16), dict.fromkeys(job.heads, True)
-        # A network can derive its scalar inputs only from lookahead features.
-        inputs = {"outlook": True} if job.lookahead else {"scalars": 0}
-        network = initial_network(config, seed, job.preset, **inputs, **heads)
-        network = upgrade_lookahead(network, job.lookahead_version)
-        return Learner(network, group, _choose_precision(job, network, group.device))
-    network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
+def _create_learner(
+    job: TrainingJob, config: Config, group: ProcessGroup
+) -> tuple[Learner, Network | None]:
+    """Return the job's learner, and the model that it must first imitate, if any."""
+    if job.parent is not None:
+        return _restore_learner(job, job.parent, config, group), None
+    network, teacher = create_network(job, config)
+    precision = _choose_precision(job, network, group.device)
+    # Random weights have no normalization statistics to keep.
+    fine_tune = job.fine_tune and job.teacher is not None and teacher is None
+    return Learner(network, group, precision, fine_tune=fine_tune), teacher
+
+
+def _restore_learner(
+    job: TrainingJob, parent: Weights, config: Config, group: ProcessGroup
+) -> Learner:
+    network = load_weights(Path(parent.path), config, parent.sha256)[1]
     network = upgrade_lookahead(network, job.lookahead_version)
     precision = _choose_precision(job, network, group.device)
     learner = Learner(network, group, precision, fine_tune=job.fine_tune)
     if job.parent_state is not None:
         path = job.parent_state.path
         tensors, metadata = load_state(Path(path), job.parent_state.sha256)
-        if metadata.weights != job.parent.sha256:
+        if metadata.weights != parent.sha256:
             raise TrainingError(
                 f"parent_state {path} belongs to weights {metadata.weights[:12]}, not to parent "
-                f"{job.parent.sha256[:12]}."
+                f"{parent.sha256[:12]}."
             )
         try:
             learner.restore(tensors, metadata.rows)
@@ -514,10 +554,11 @@ def _check_divergence(learner: Learner, config: Config) -> None:
 
 
 def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact, Artifact]:
+    parent = job.parent or job.teacher
     info = WeightsInfo(
         config=job.config,
         architecture=learner.average.architecture,
-        parent=job.parent.sha256 if job.parent else None,
+        parent=None if parent is None else parent.sha256,
         run_id=job.run_id,
         budget=budget,
     )
@@ -534,7 +575,7 @@ def _checkpoint_path(job: TrainingJob, window: MappedWindow) -> Path | None:
     """
     if job.checkpoint_dir is None:
         return None
-    parents = [part.sha256 for part in (job.parent, job.parent_state) if part is not None]
+    parents = [part.sha256 for part in (job.parent, job.parent_state, job.teacher) if part]
     inputs = (
         job.run_id, window.sha256, parents, job.new_rows, job.max_reuse, job.batch_size,
         job.learning_rate, job.threads, job.precision, job.weighting, job.preset, job.heads,

@@ -14,6 +14,7 @@ MATURE_LOSS_WEIGHT = 4.0
 """TD(lambda) targets are close to the predictions, so their gradients are small."""
 YOUNG_STEPS = 2_000
 MATURE_STEPS = 6_000
+_STEP_COUNTER = "num_batches_tracked"
 
 
 class ValueRecipe(NamedTuple):
@@ -31,7 +32,15 @@ def choose_value_recipe(parent: Network) -> ValueRecipe:
     return ValueRecipe(1 - outcome_share, 1 + (MATURE_LOSS_WEIGHT - 1) * maturity)
 
 
+def inherit_training_steps(teacher: Network, student: Network) -> None:
+    """Make a network that will imitate `teacher` count as equally mature."""
+    steps = _count_training_steps(teacher)
+    for name, count in student.named_buffers():
+        if name.endswith(_STEP_COUNTER):
+            count.fill_(steps)
+
+
 def _count_training_steps(network: Network) -> int:
     # Unlike the optimizer's state, these counters survive an import, a transfer and a rollback.
     buffers = network.named_buffers()
-    return max(int(count) for name, count in buffers if name.endswith("num_batches_tracked"))
+    return max(int(count) for name, count in buffers if name.endswith(_STEP_COUNTER))

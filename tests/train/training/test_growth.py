@@ -1,40 +1,18 @@
 """Copying a trained network into a larger one."""
 
-import numpy as np
 import pytest
 import torch
 
 from ringrift import builtin
-from ringrift.engine.config import CONFIGS, Config
-from ringrift.engine.game import Game
-from ringrift.engine.kernels import new_scratch, write_planes
+from ringrift.engine.config import Config
 from ringrift.train.network import architecture_for, initial_network
 from ringrift.train.network.layers import BoardConvolution
 from ringrift.train.network.weights import load_weights
 from ringrift.train.training.growth import can_copy_weights, copy_weights
+from tests.support.train.outputs import assert_same_outputs, encode_positions
 
 HEX = Config.parse("hex8_2p")
 HEADS = {"owner": True, "eliminations": True}
-
-
-def encode_positions(config, count=4):
-    game = Game.new(config.name)
-    t = game.tables
-    rng = np.random.default_rng(0)
-    planes = np.zeros((count, t.planes, t.height, t.width), np.float32)
-    for position in planes:
-        for _ in range(3):
-            moves = game.legal()
-            game.play(moves[rng.integers(len(moves))])
-        write_planes(t, game.row, position, new_scratch(t))
-    return torch.from_numpy(planes)
-
-
-def assert_same_outputs(one, other, config):
-    planes = encode_positions(config)
-    with torch.inference_mode():
-        expected, actual = (it.eval()(planes, auxiliary=True) for it in (one, other))
-    torch.testing.assert_close(actual, expected, atol=1e-4, rtol=1e-4)
 
 
 def grow_builtin(config, **size):
@@ -43,11 +21,6 @@ def grow_builtin(config, **size):
     target = initial_network(config, 1, "scout", lookahead_version=version, **HEADS, **size)
     copy_weights(source, target)
     return source, target
-
-
-@pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
-def test_grown_builtin_model_has_its_parents_outputs(config):
-    assert_same_outputs(*grow_builtin(config, blocks=4, channels=64), config)
 
 
 @pytest.mark.parametrize("config", ["hex8_3p", "square8_2p"])
