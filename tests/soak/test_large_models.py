@@ -4,7 +4,6 @@ from typing import get_args
 
 import pytest
 
-from ringrift.node.pipeline.selfplay.selfplay_models import has_matched_champion
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import Preset
 from tests.support.integration.architectures import (
@@ -33,17 +32,10 @@ def test_larger_model_takes_over_and_learning_survives_the_gpu(network: Network)
 
     def find_large_games() -> ClusterState | None:
         state = cluster.state()
-        row = state.configs.rows[CONFIG]
-        generator = state.models.rows.get(row.generator or "")
-        if generator is not None and generator.track and not caught_up:
-            assert state.models.rows[row.champion].track or has_matched_champion(state, generator)
-            caught_up.append(generator.generation)
         large = {model.sha256 for model in state.models.rows.values() if model.track}
         return state if large & list_sources(state) else None
 
-    caught_up: list[int] = []
     state = wait_for("the larger model plays", find_large_games, LEARNING_TIMEOUT_S)
-    print(f"It took over at generation {caught_up}")
     large = {model.sha256: model for model in state.models.rows.values() if model.track}
     assert {model.maker for model in large.values()} == {node}
     for item in state.work.rows.values():

@@ -144,6 +144,8 @@ def summarize_work(item: Item) -> str:
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
             kind = f"{preset} model" if preset else "model"
             origin = f"a new {kind}" if parent is None else parent[:8]
+            if parent is not None and preset:
+                origin = f"a new {kind} from {origin}"
             samples = plural(new_rows, "new sample")
             return f"train {origin} on {plural(len(shards), 'shard')} ({samples})"
         case TransferWork(source=source, source_config=source_config):

@@ -92,6 +92,7 @@ class Features:
 
     # Format 18.
     stored_titles = Feature(f.STORED_TITLES)
+    inherited_weights = Feature(f.INHERITED_WEIGHTS)
 
     is_newest = Feature(f.NEWEST)
 

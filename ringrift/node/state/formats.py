@@ -184,6 +184,9 @@ BUILTIN_OPPONENT = 17
 STORED_TITLES = 18
 """Both titles have a holder at all times, and each test records its title."""
 
+INHERITED_WEIGHTS = 18
+"""A training job with a parent and a preset starts that architecture from the parent."""
+
 NEWEST = 18
 """The newest format that this version supports."""
 

@@ -24,7 +24,13 @@ from typing import Final, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.state.formats import GPU_MODELS, SAFE_OPERATIONS, STORED_TITLES, TITLES
+from ringrift.node.state.formats import (
+    GPU_MODELS,
+    INHERITED_WEIGHTS,
+    SAFE_OPERATIONS,
+    STORED_TITLES,
+    TITLES,
+)
 from ringrift.node.state.models import Configs, Model, TitleHistory
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.work import GPU_TRACK
@@ -225,12 +231,21 @@ def _find_survivor(tables: Tables, holder: Model, previous: Model | None) -> Mod
     return max(restored, key=lambda model: model.generation, default=None)
 
 
+def _starts_other_track(tables: Tables, model: Model) -> bool:
+    """Return whether a model began another architecture's track, which outlives its origin."""
+    parent = tables.models.rows[model.parent or ""]
+    names = {it.provenance.architecture or None for it in (model, parent)} - {None}
+    is_supported = tables.parameters.current.format >= INHERITED_WEIGHTS
+    return is_supported and model.track != parent.track and len(names) > 1
+
+
 def _find_models_to_reject(tables: Tables, holder: Model, previous: Model | None) -> set[str]:
     """Return the holder and its descendants, except the lineage of the restored holder."""
     restored_generation = 0 if previous is None else previous.generation
     rejected = {holder.sha256}
     for model in tables.models.for_config(holder.config):
-        if model.parent in rejected and model.generation > restored_generation:
+        is_descendant = model.parent in rejected and model.generation > restored_generation
+        if is_descendant and not _starts_other_track(tables, model):
             rejected.add(model.sha256)
     # When a former champion was promoted a second time, its first promotion remains valid.
     if previous is not None and holder.generation < restored_generation and holder.promoted:

@@ -159,7 +159,8 @@ class TrainingWork(
         games_seen, rows_seen: The configuration's game and sample totals when the item was queued.
         parent_state: The optimizer state to resume from, or None to reset the optimizer.
         rollback: Why `parent` is the champion instead of the newest model, if it is.
-        preset: The architecture to create if there is no parent (format 7).
+        preset: The architecture to create if there is no parent (format 7). With a parent, the new
+            network copies or imitates that model (format 18).
         weighting: The sample weighting strategy (format 12). The default is uniform.
         source_elos: The Elo of each self-play model in the window, by the first 12 characters of
             its hash, if `weighting` needs it (format 12).

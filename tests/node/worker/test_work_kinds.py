@@ -153,6 +153,13 @@ def test_training_job_receives_parent_optimizer_state() -> None:
     assert list_input_files(work) == (MODEL, SHARD)
 
 
+def test_parent_of_a_new_architecture_becomes_the_teacher() -> None:
+    work = item_with(TRAINING, preset="scout64")
+    job = build_job(work)
+    assert isinstance(job, TrainingJob)
+    assert (job.parent, job.teacher.sha256, job.preset) == (None, MODEL, "scout64")
+
+
 def test_training_outputs_model_and_optimizer_state() -> None:
     assert [file.sha256 for file in TrainingHandler().list_outputs(training_result())] == [OTHER]
     both = TrainingHandler().list_outputs(

@@ -64,7 +64,7 @@ def size_training_job(state: ClusterState, item: AddWork, unreachable: AbstractS
     parent = state.models.rows.get(work.parent or "")
     parameters = (
         PARAMETERS[work.preset or "tiny"]
-        if parent is None
+        if parent is None or work.preset
         else parent.provenance.bytes / _BYTES_PER_PARAMETER
     )
     if not state.features.training_tracks or parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:

@@ -35,5 +35,5 @@ def explain_idle_gpu(state: ClusterState, settings: PipelineSettings, node: Memb
     for row in rows:
         if (newest := next(iter_track(state, row.name, GPU_TRACK), None)) is not None:
             name = describe_architecture(newest.provenance.architecture or None)
-            return f"self-play runs on CPUs until {name} matches the champion"
+            return f"self-play runs on CPUs while {name} is clearly weaker than the champion"
     return "waiting for enough games to train a larger model"

@@ -1,8 +1,7 @@
 """Decide which game configurations start from their built-in model.
 
 The model becomes champion without a match, so games start immediately, and a successor must beat
-it. A cluster that trains another architecture starts that one from random weights, on the built-in
-model's games.
+it. A cluster that trains another architecture starts that one from the built-in model too.
 """
 
 from ringrift import builtin

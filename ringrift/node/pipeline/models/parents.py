@@ -1,5 +1,6 @@
 """Choose the model that a training job continues from, or the preset that it starts with."""
 
+from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from itertools import islice, pairwise
 from typing import cast
@@ -7,16 +8,17 @@ from typing import cast
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.pipeline.cluster.devices import can_start_preset
-from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET, find_track
+from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET, find_track, is_gpu_model
 from ringrift.node.pipeline.models.growth import (
     architecture_name,
     architectures_differ,
     measure_plateau,
 )
-from ringrift.node.pipeline.models.titles import find_reference
+from ringrift.node.pipeline.models.titles import find_holder, find_reference
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK
 from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
@@ -60,9 +62,31 @@ def select_lineage(
         if matching or can_start_preset(state, config, wanted, unreachable):
             return matching, wanted
     current = [model for model in models if not architectures_differ(model, recent[-1])]
-    kept = state.available_models(frozenset())
-    models = current if any(model.sha256 in kept for model in current) else models
+    models = current if is_stored(state, current) else models
     return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
+
+
+def find_origin(state: ClusterState, config: str, track: str) -> Model | None:
+    """Return the model that a track starts from if it has no stored model of its architecture.
+
+    Only the GPU track starts from a GPU model, which CPUs could not imitate in time. Before the
+    first promotion, the self-play model takes the place of the title holder.
+    """
+    if not state.features.inherited_weights:
+        return None
+    is_on_gpu = track == GPU_TRACK
+    holder = find_holder(state, config, CHAMPION if is_on_gpu else CPU_CHAMPION)
+    player = state.configs.rows[config].get_selfplay_model(has_gpu=is_on_gpu)
+    origin = holder or state.models.rows.get(player or "")
+    if origin is None or (is_gpu_model(state, origin) and not is_on_gpu):
+        return None
+    return origin if is_stored(state, [origin]) else None
+
+
+def is_stored(state: ClusterState, models: Iterable[Model]) -> bool:
+    """Return whether a member holds the file of any of `models`, even if it is unreachable."""
+    stored = state.available_models(frozenset())
+    return any(model.sha256 in stored for model in models)
 
 
 def _list_possible_parents(state: ClusterState, config: str) -> list[Model]:
@@ -104,11 +128,8 @@ def can_start_training(
     unreachable.
     """
     available = state.available_models(unreachable)
-    stored = state.available_models(frozenset())
     models = list_eligible_models(models, row)
-    return any(model.sha256 in available for model in models) or not any(
-        model.sha256 in stored for model in models
-    )
+    return any(model.sha256 in available for model in models) or not is_stored(state, models)
 
 
 def choose_parent(
@@ -169,10 +190,8 @@ def check_regression(
     models = _list_models_for_regression(state, first, track, now_ms)
     related = [(index, m) for index, m in enumerate(models) if find_track(state, m) == track]
     trained = [(index, model) for index, model in related if model.imported is UNSET]
-    if trained and architectures_differ(
-        trained[-1][1], first
-    ):  # Give a new architecture time to catch up.
-        return [], None
+    if trained and architectures_differ(trained[-1][1], first):
+        return [], None  # It can lose at equal time without having become any weaker.
     reverted = [
         after
         for (index, before), (next_index, after) in pairwise(trained)

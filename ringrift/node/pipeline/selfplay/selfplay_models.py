@@ -1,10 +1,10 @@
 """Choose each configuration's self-play model, and a smaller one for nodes without a GPU.
 
 Self-play uses the newest model that is not significantly worse than its track's reference, or than
-the random baseline if there is none. A model that has not played the reference is assessed by its
-nearest ancestor that has, and its architecture must be the champion's or have matched the champion.
-An imported or transferred reference keeps playing until a successor has scored at least even
-against it. Models stored only on unreachable nodes are skipped.
+the random baseline if there is none. An untested model is assessed by its nearest tested ancestor.
+CPUs play the main track or the CPU champion's, and GPUs the GPU track. An imported or transferred
+reference keeps playing until a successor has scored at least even against it. Models stored only on
+unreachable nodes are skipped.
 """
 
 from collections.abc import Sequence
@@ -15,11 +15,12 @@ from msgspec import UNSET
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
 from ringrift.node.pipeline.models.growth import architectures_differ
-from ringrift.node.pipeline.models.titles import find_reference
+from ringrift.node.pipeline.models.titles import find_holder, find_reference
 from ringrift.node.state.commands import Command, SetGenerator
 from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAIN_TRACK, MIN_MATCH_OPENINGS, EvaluationOutcome
+from ringrift.node.state.titles import CPU_CHAMPION
+from ringrift.node.state.work import MAIN_TRACK, EvaluationOutcome
 from ringrift.train.stats.promotion import RANDOM, is_eligible_for_selfplay
 from ringrift.train.stats.scores import Score
 
@@ -59,49 +60,14 @@ def _choose_for_hardware(
     """Return the self-play model and, if that needs a GPU, the model for the other nodes."""
     large = [model for model in models if is_gpu_model(state, model)]
     small = list_eligible_models([model for model in models if model not in large], row)
-    champion = state.models.rows.get(row.champion or "")
-    if champion is not None and is_gpu_model(state, champion):
-        # Small models are expected to lose to this champion.
-        main = [model for model in small if find_track(state, model) == MAIN_TRACK]
-        for_cpus = _find_newest_eligible(state, row, main or small)
-    else:
-        for_cpus = _find_newest_eligible(state, row, _filter_proven(state, row, small))
+    served = find_holder(state, row.name, CPU_CHAMPION)
+    tracks = {MAIN_TRACK, MAIN_TRACK if served is None else find_track(state, served)}
+    preferred = [model for model in small if find_track(state, model) in tracks]
+    for_cpus = _find_newest_eligible(state, row, preferred or small)
     if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):
         return for_cpus, None
-    proven = _filter_proven(state, row, list_eligible_models(large, row))
-    for_gpus = _find_newest_eligible(state, row, proven)
+    for_gpus = _find_newest_eligible(state, row, list_eligible_models(large, row))
     return (for_cpus, None) if for_gpus is None else (for_gpus, for_cpus)
-
-
-def _filter_proven(state: ClusterState, row: ConfigRow, models: Sequence[Model]) -> list[Model]:
-    """Return the models whose architecture is established or has matched the champion."""
-    incumbent = state.models.rows.get(row.champion or row.generator or "")
-    if incumbent is None:
-        return list(models)
-    verdicts: dict[str | None, bool] = {}
-    for model in models:
-        if architectures_differ(model, incumbent):
-            architecture = model.provenance.architecture or None
-            if architecture not in verdicts:
-                verdicts[architecture] = has_matched_champion(state, model)
-    return [model for model in models if verdicts.get(model.provenance.architecture or None, True)]
-
-
-def has_matched_champion(state: ClusterState, model: Model) -> bool:
-    """Return whether an architecture scored at least even in its latest test with the champion's.
-
-    Counting only the current champion would idle the GPUs after each small gain of a CPU model.
-    """
-    rows = state.models.rows
-    champion = rows.get(state.configs.rows[model.config].champion or "")
-    for other in state.models.newest_first(model.config):
-        if champion is None or other.verdict is None or architectures_differ(other, model):
-            continue
-        for name, outcome in sorted(other.matches.items()):
-            is_relevant = name in rows and not architectures_differ(rows[name], champion)
-            if is_relevant and sum(outcome.histogram) >= MIN_MATCH_OPENINGS:
-                return _is_at_least_even(outcome) and not other.rolled_back
-    return False
 
 
 def _find_newest_eligible(
@@ -133,14 +99,25 @@ def _succeeds_import(state: ClusterState, model: Model, reference: Model) -> boo
     )
 
 
-def _is_line_worse(state: ClusterState, model: Model, champion: Model) -> bool:
-    """Return whether a model or, if it is untested, its nearest tested ancestor lost clearly."""
+def _is_line_worse(state: ClusterState, model: Model, reference: Model) -> bool:
+    """Return whether a model or, if it is untested, its nearest tested ancestor lost clearly.
+
+    Another architecture is tested less often, so its results against former holders count too. If
+    it has none, it must descend from a trained model.
+    """
+    is_other = architectures_differ(model, reference)
     for ancestor in state.models.iter_lineage(model):
-        if (score := _get_score(ancestor, champion.sha256)) is not None:
+        score = _get_score(ancestor, reference.sha256)
+        if score is None and is_other:
+            if architectures_differ(ancestor, model):
+                return False
+            opponents = (name for name in ancestor.matches if name in state.models.rows)
+            score = next((_get_score(ancestor, name) for name in opponents), None)
+        if score is not None:
             return not is_eligible_for_selfplay(score)
-        if ancestor.generation <= champion.generation:
+        if ancestor.generation <= reference.generation and not is_other:
             break
-    return False
+    return is_other
 
 
 def _has_proven_successor(state: ClusterState, row: ConfigRow, champion: Model) -> bool:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.tracks import iter_track
+from ringrift.node.pipeline.models.parents import find_origin
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.shards import Shard
@@ -110,4 +111,5 @@ def _find_next_parent(state: ClusterState, config: str, track: str) -> Model | N
     for model in iter_track(state, config, track):
         if is_trusted(model, row.champion) and not row.supersedes(model):
             return model
-    return next((m for m in iter_track(state, config, track) if not m.rolled_back), None)
+    usable = (model for model in iter_track(state, config, track) if not model.rolled_back)
+    return next(usable, None) or find_origin(state, config, track)

@@ -13,8 +13,6 @@ ELO_PER_HALVING: Final = 100.0
 """A track's share halves for each gap of this size to the best track."""
 MIN_WEIGHT: Final = 0.25
 """The least training that a track gets, so that it can still catch up."""
-GRACE_MODELS: Final = 8
-"""A new track trains at full intensity until it has this many models."""
 RECENT_MATCHES: Final = 3
 _MAX_MODELS: Final = 50
 """Bounds the search for `RECENT_MATCHES`, because most candidates are never evaluated."""
@@ -50,14 +48,14 @@ def compute_track_weight(
     """
     if len(active) < 2:
         return 1.0
-    models = list(islice(iter_track(state, config, track), GRACE_MODELS))
-    if len(models) < GRACE_MODELS or (gap := measure_elo_gap(state, config, track)) is None:
+    own = next(iter_track(state, config, track), None)
+    if own is None or (gap := measure_elo_gap(state, config, track)) is None:
         return 1.0
     rivals = [
         measure_elo_gap(state, config, other)
         for other in active
         if (newest := next(iter_track(state, config, other), None)) is not None
-        and is_gpu_model(state, newest) == is_gpu_model(state, models[0])
+        and is_gpu_model(state, newest) == is_gpu_model(state, own)
     ]
     best = max((rival for rival in rivals if rival is not None), default=gap)
     return max(MIN_WEIGHT, min(1.0, 2 ** ((gap - best) / ELO_PER_HALVING)))

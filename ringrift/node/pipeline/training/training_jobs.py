@@ -24,7 +24,13 @@ from ringrift.node.pipeline.cluster.tracks import (
 )
 from ringrift.node.pipeline.feedback.intensity import adjust_training_job
 from ringrift.node.pipeline.models.growth import architecture_name, count_plateaus
-from ringrift.node.pipeline.models.parents import can_start_training, choose_parent, select_lineage
+from ringrift.node.pipeline.models.parents import (
+    can_start_training,
+    choose_parent,
+    find_origin,
+    is_stored,
+    select_lineage,
+)
 from ringrift.node.pipeline.models.titles import find_reference
 from ringrift.node.pipeline.training.archive import (
     ArchiveSelection,
@@ -207,6 +213,9 @@ def plan_training_job(
     With `only_if_due`, also return [] if an unreachable archive shard leaves too few new samples.
     """
     lineage, preset = select_lineage(state, row.name, settings, unreachable, track)
+    origin = None if is_stored(state, lineage) else find_origin(state, row.name, track)
+    if origin is not None:
+        lineage = [origin]
     if not can_start_training(state, lineage, row, unreachable):
         return []
     failed = _find_last_failed_job(state, row.name, track)
@@ -224,17 +233,19 @@ def plan_training_job(
         advanced = max(0, covered.rows - _find_attempted_coverage(state, row.name).rows)
         if advanced + recent < compute_required_new_samples(state, row.name, settings):
             return []
-    from_scratch = parent is None and preset is not UNSET
+    is_converted = origin is not None and find_preset(architecture_name(origin)) != preset
+    is_new = preset is not UNSET and (parent is None or is_converted)
     # Reset the optimizer after a permanent failure: its state may be lost or have diverged.
     reset_optimizer = parent is not None and (
-        (failed is not None and failed.parent == parent.sha256)
+        is_new
+        or (failed is not None and failed.parent == parent.sha256)
         or not state.has_reachable_holder(parent.state_holders, unreachable)
     )
     if track == MAIN_TRACK:
         # Every sample is new to a fresh model, but only samples in the window are drawn.
-        new_samples = max(0, covered.rows - (0 if from_scratch else row.rows_fitted)) + recent
+        new_samples = max(0, covered.rows - (0 if is_new else row.rows_fitted)) + recent
     else:
-        last_job = 0 if parent is None else lineage[-1].item
+        last_job = 0 if is_new else lineage[-1].item
         new_samples = _count_samples_since(state, row.name, last_job, samples)
     active = list_active_tracks(state, row.name, settings, unreachable | blocked)
     job = TrainingWork(
@@ -249,7 +260,7 @@ def plan_training_job(
         max_reuse=settings.max_reuse * compute_track_weight(state, row.name, track, active),
         window_rows=samples,
         rollback=rollback,
-        preset=preset if from_scratch else UNSET,
+        preset=preset if is_new else UNSET,
     )
     if track != MAIN_TRACK:
         job = job.with_track(track)
@@ -268,8 +279,8 @@ def plan_training_job(
         samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS
         largest = max(settings.batch_size, settings.card_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
-    network = (job.preset or None) if parent is None else find_preset(architecture_name(parent))
-    reference = None if parent is None else find_reference(state, parent)
+    network = job.preset or (None if parent is None else find_preset(architecture_name(parent)))
+    reference = None if parent is None or is_new else find_reference(state, parent)
     track = training_track(job)
     plateaus = 0 if reference is None else count_plateaus(state, reference, track, job.rows_seen)
     job = scale_learning_rate(state, settings, job, network, plateaus)

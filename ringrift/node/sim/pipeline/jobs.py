@@ -125,7 +125,8 @@ class Jobs:
         preset = work.preset or "tiny"
         size = 4 * PARAMETERS[preset]
         architecture = TRUNKS[preset]
-        if (parent := self._cluster.state.models.rows.get(work.parent or "")) is not None:
+        parent = self._cluster.state.models.rows.get(work.parent or "")
+        if parent is not None and not work.preset:
             size = parent.provenance.bytes
             architecture = parent.provenance.architecture or architecture
         shards = self._cluster.state.shards.rows

@@ -71,13 +71,15 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         checkpoint = None
         if context.checkpoint is not None and context.blobs.has(context.checkpoint):
             checkpoint = context.resolve(context.checkpoint)
+        model = None if work.parent is None else context.resolve(work.parent)
         return TrainingJob(
             config=context.config,
             run_id=context.run_id,
             out_dir=str(context.out_dir),
             shards=tuple(map(context.resolve, work.shards)),
             new_rows=work.new_rows,
-            parent=None if work.parent is None else context.resolve(work.parent),
+            parent=None if work.preset else model,
+            teacher=model if work.preset else None,
             parent_state=None if work.parent_state is None else context.resolve(work.parent_state),
             checkpoint_dir=str(context.cache_dir / "fit" / (work.track or "")),
             export_dir=str(context.cache_dir),

@@ -68,16 +68,17 @@ def test_settings_choose_the_larger_model(settings, expected):
     assert ("pins scout" in cluster.explain_idle_gpu()) == (expected is None)
 
 
-def test_larger_model_plays_only_on_gpus_and_only_after_matching_the_champion():
+def test_larger_model_plays_only_on_gpus_and_not_while_it_is_clearly_weaker():
     cluster = Cluster()
     cluster.add_gpu()
     models = cluster.train()
+    assert cluster.claim_selfplay("gpu") == models["gpu"]
+    cluster.reject(models["gpu"], 12, 6, 2)
+    models = cluster.train()
     assert cluster.claim_selfplay("gpu") == models[""]
-    cluster.reject(models["gpu"], 5, 12, 3)
-    assert cluster.claim_selfplay("gpu") == models[""]
-    assert "until v3 matches the champion" in cluster.explain_idle_gpu()
+    assert "v3 is clearly weaker" in cluster.explain_idle_gpu()
 
-    cluster.reject(cluster.train()["gpu"], 4, 12, 4)
+    cluster.reject(models["gpu"], 5, 12, 3)
     models = cluster.train()
     assert cluster.claim_selfplay("gpu") == models["gpu"]
     assert cluster.claim_selfplay("n") == models[""]
@@ -162,15 +163,14 @@ def test_training_job_shrinks_to_what_the_fastest_node_can_finish():
     assert (cluster.do(job).item,) == cluster.ledger.claim(node="gpu").items
 
 
-def test_weaker_architecture_gets_less_training_after_a_grace_period():
+def test_weaker_architecture_gets_less_training():
     cluster = Cluster(extra_networks=("tiny",), feedback_quality=False)
     reuse = []
-    for _ in range(10):
+    for _ in range(3):
         model = cluster.state.models.rows[cluster.train()["tiny"]]
         cluster.reject(model.sha256, 8, 10, 2)
         jobs = cluster.plan()
         reuse.append(jobs["tiny"].payload.max_reuse / jobs[""].payload.max_reuse)
-    assert reuse[:7] == [1] * 7
     assert reuse[-1] == pytest.approx(0.48, abs=0.03)  # 35% is about -105 Elo
 
 

@@ -315,7 +315,7 @@ def test_plateau_starts_a_larger_architecture_once() -> None:
     add_losing_challengers(ledger, "scout", 400)
     report = find_loop(shares(ledger), "growth")
     assert (report.signal, report.factor, report.on) == (4, 0, True)
-    assert (next_job(ledger).parent, next_job(ledger).preset) == (None, "scout64")
+    assert next_job(ledger).preset == "scout64"
     switch(ledger, "growth", on=False)
     assert next_job(ledger).preset is UNSET
     switch(ledger, "growth", on=True)

@@ -282,7 +282,7 @@ def test_rollback_of_a_champion_also_takes_its_cpu_title(fast_gpu_track):
     assert get_cpu_champion(cluster) == cluster.first
 
 
-@pytest.mark.parametrize(("histogram", "plays"), [((4, 10, 6), True), ((6, 10, 4), False)])
+@pytest.mark.parametrize(("histogram", "plays"), [((4, 10, 6), True), ((12, 6, 2), False)])
 def test_new_small_champion_does_not_idle_a_gpu_model_that_kept_up(histogram, plays):
     cluster = Cluster()
     cluster.add_gpu()
