@@ -27,11 +27,10 @@ def _format_row(config: ConfigView) -> tuple[str, ...]:
     if stats is None:
         return config.name, *[text.UNKNOWN] * (len(_HEADER) - 1)
     shares = " ".join(f"{share:.0%}" for share in stats.seat_shares)
-    collapsed = "" if stats.dominant_seat is None else " collapsed"
     return (
         config.name,
         text.count(stats.games),
-        f"{shares} ({sum(stats.seat_wins):,}){collapsed}" if shares else text.UNKNOWN,
+        f"{shares} ({sum(stats.seat_wins):,})" if shares else text.UNKNOWN,
         text.UNKNOWN if stats.mean_moves is None else f"{stats.mean_moves:,.0f}",
         ", ".join(f"{share} {name}" for name, share in list_victories(stats)),
     )

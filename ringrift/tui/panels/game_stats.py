@@ -2,7 +2,7 @@
 
 from ringrift.present import text
 from ringrift.present.game_stats import list_victories
-from ringrift.tui.draw.lines import Content, Line, align, dim, join, panel, separate, strong, warn
+from ringrift.tui.draw.lines import Content, Line, align, dim, join, panel, separate, strong
 from ringrift.tui.panels.board import format_seat
 from ringrift.wire.views.configs import ConfigView, GameStatsView
 
@@ -25,11 +25,7 @@ def draw_game_stats(config: ConfigView, width: int, height: int) -> list[Line]:
 
 def _format_seat_wins(stats: GameStatsView) -> Line:
     seats = (
-        join(
-            format_seat(seat),
-            " ",
-            (warn if seat == stats.dominant_seat else strong)(f"{share:.0%}"),
-        )
+        join(format_seat(seat), " ", strong(f"{share:.0%}"))
         for seat, share in enumerate(stats.seat_shares)
     )
     return separate(seats, " ") or join(dim(text.UNKNOWN))

@@ -637,13 +637,6 @@ QUALITY_DROP = _config(
     "The newest games score much lower than the earlier games.",
     effect=_POOR_GAMES,
 )
-SELFPLAY_COLLAPSED = _config(
-    "selfplay_collapsed",
-    "warning",
-    "self-play has collapsed for {name}",
-    "One seat wins nearly every game from the standard start.",
-    effect="the model learns little from games whose winner is known in advance",
-)
 
 # `ringrift fleet watch`
 

@@ -56,7 +56,8 @@ class GameStatsView(View, frozen=True):
         seat_wins: Wins by seat, in the games that began at the standard start without a baseline.
         mean_moves: The mean number of moves without forced passes, or None if unknown.
         victories: Games by victory type.
-        dominant_seat: The index of the seat that wins nearly every game, if self-play collapsed.
+        dominant_seat: The index of a seat that won at least 90% of a full window's games from the
+            standard start. That start can favor one seat, so this is not a fault.
         outliers: The nodes whose games clearly differ from their peers'.
     """
 

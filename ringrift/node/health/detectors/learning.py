@@ -29,7 +29,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         yield from _detect_poor_data(scan.observed.shares, config)
 
 
-def raise_factor(factors: tuple[str, ...], config: str) -> list[str]:
+def _raise_factor(factors: tuple[str, ...], config: str) -> list[str]:
     """Return `CONFIG=FACTOR` entries with one factor raised, or none if it is at its limit."""
     current = get_config_factor(config, factors)
     raised = min(FACTOR_RANGE[1], SUGGESTED_INCREASE * current)
@@ -70,7 +70,7 @@ def _suggest_plateau_fix(shares: Shares, config: str) -> tuple[FixStep, ShareSet
     if settings is not None and not settings.feedback_growth and not settings.network:
         step = FixStep(text="Allow a larger network", command=("feedback", "on", "growth"))
         return step, ShareSettings(values=((FEEDBACK_SETTING.format("growth"), "true"),))
-    entries = settings and len(shares.views) > 1 and raise_factor(settings.priorities, config)
+    entries = settings and len(shares.views) > 1 and _raise_factor(settings.priorities, config)
     if entries:
         command = ("config", "set", f"pipeline.priorities={','.join(entries)}")
         remedy = ShareSettings(

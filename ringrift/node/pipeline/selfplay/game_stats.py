@@ -3,14 +3,12 @@
 The summary depends only on the shard index, so all nodes agree on it, even after a restart.
 """
 
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
 from msgspec import UNSET
 
-from ringrift.base.config_names import count_players
 from ringrift.node.pipeline.selfplay.outliers import find_outliers
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.state import ClusterState
@@ -24,20 +22,12 @@ MAX_SHARDS = 1_000
 MAX_UPDATES = 3
 """The shards to read per configuration, which take up to 5 ms, and the configurations to update in
 one call. Both are limited to avoid blocking the event loop."""
-COLLAPSE_ODDS = 9.0
-RECOVERY_ODDS = 4.5
-"""A seat's odds of winning, relative to its usual odds, at which a collapse begins and ends.
-
-With even seats, a collapse begins at 90%, 82% or 75% with 2, 3 or 4 players.
-"""
-_UNEVEN_SHARES = {("hex8_2p", 1): 0.87, ("square8_2p", 1): 0.82}
-"""The win rates of seats that the game itself favors, in the play of the built-in models."""
+DOMINANT_SHARE = 0.9
 
 
 class _ShardStats(NamedTuple):
     games: int
     stats: GameStats
-    is_trained: bool
 
 
 class GameStatsCache:
@@ -68,14 +58,15 @@ def summarize_recent_games(state: ClusterState, config: str) -> GameStatsView | 
     if not window:
         return None
     victories = _sum_columns(shard.stats.victories for shard in window)
+    seat_wins = _sum_columns(shard.stats.seat_wins for shard in window)
     measured = [shard for shard in window if shard.stats.moves is not None]
     moves = sum(shard.stats.moves or 0 for shard in measured)
     return GameStatsView(
         games=sum(shard.games for shard in window),
-        seat_wins=_sum_columns(shard.stats.seat_wins for shard in window),
+        seat_wins=seat_wins,
         mean_moves=moves / sum(shard.games for shard in measured) if measured else None,
         victories=dict(zip(VICTORY_TYPES, victories, strict=False)),
-        dominant_seat=_find_dominant_seat(config, _read_shards(state, config)),
+        dominant_seat=_find_dominant_seat(seat_wins),
         outliers=find_outliers(
             islice(state.shards.newest_first(config, archive=False), MAX_SHARDS)
         ),
@@ -87,7 +78,7 @@ def _read_shards(state: ClusterState, config: str) -> Iterator[_ShardStats]:
     for shard in islice(state.shards.newest_first(config, archive=False), MAX_SHARDS):
         facts = shard.facts
         if facts.stats is not UNSET and not shard.imported_from:
-            yield _ShardStats(facts.games, facts.stats, facts.source != "untrained")
+            yield _ShardStats(facts.games, facts.stats)
 
 
 def _take_window(shards: Iterable[_ShardStats]) -> Iterator[_ShardStats]:
@@ -100,41 +91,9 @@ def _take_window(shards: Iterable[_ShardStats]) -> Iterator[_ShardStats]:
             return
 
 
-def _slide_window(seat_wins: Iterable[Sequence[int]]) -> Iterator[tuple[int, ...]]:
-    """Yield the wins in the latest full window, and then in each window that preceded it."""
-    window = deque[Sequence[int]]()
-    total = tuple[int, ...]()
-    for wins in seat_wins:
-        window.append(wins)
-        total = _sum_columns([total, wins])
-        while sum(total) >= WINDOW_GAMES:
-            yield total
-            total = _sum_columns([total, [-count for count in window.popleft()]])
-
-
-def _find_dominant_seat(config: str, shards: Iterable[_ShardStats]) -> int | None:
-    """Return the seat whose odds reached `COLLAPSE_ODDS` and have not recovered since.
-
-    Games without a trained model are ignored, because a baseline may always play the same game.
-    """
-    seat = None
-    for wins in _slide_window(shard.stats.seat_wins for shard in shards if shard.is_trained):
-        seat = wins.index(max(wins)) if seat is None else seat
-        if _has_odds(config, wins, seat, COLLAPSE_ODDS):
-            return seat
-        if not _has_odds(config, wins, seat, RECOVERY_ODDS):
-            break
-    return None
-
-
-def get_usual_share(config: str, seat: int) -> float:
-    """Return the share of games from the standard start that a seat wins in healthy self-play."""
-    return _UNEVEN_SHARES.get((config, seat), 1 / count_players(config))
-
-
-def _has_odds(config: str, wins: Sequence[int], seat: int, odds: float) -> bool:
-    usual = get_usual_share(config, seat)
-    return wins[seat] * (1 - usual) >= odds * usual * (sum(wins) - wins[seat])
+def _find_dominant_seat(wins: Sequence[int]) -> int | None:
+    is_dominant = sum(wins) >= WINDOW_GAMES and max(wins) >= DOMINANT_SHARE * sum(wins)
+    return wins.index(max(wins)) if is_dominant else None
 
 
 def _sum_columns(rows: Iterable[Sequence[int]]) -> tuple[int, ...]:
