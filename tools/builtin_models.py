@@ -5,6 +5,7 @@ that it imported, so the command can be repeated while the run continues.
 """
 
 import argparse
+import json
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -16,6 +17,7 @@ from ringrift import builtin
 from ringrift.base.errors import UserError
 from ringrift.base.writing import atomic_write
 from ringrift.build import build_id
+from ringrift.builtin.history import GAMES_PATH
 from ringrift.engine.config import Config
 from ringrift.registry import ModelRegistry
 from ringrift.train.base.model_export import TrainingStage, inspect_model_file
@@ -80,7 +82,15 @@ def export_model(
     path = directory / builtin.get_model_path(model.config).name
     with tempfile.TemporaryDirectory() as temporary, atomic_write(path) as file:
         file.write(save_weights(Path(temporary), network, recorded).path.read_bytes())
+    games = sum(stage.games for stage in recorded.training if stage.config == model.config)
+    _record_games(directory / GAMES_PATH.name, inspect_model_file(path).sha256, games)
     return path
+
+
+def _record_games(path: Path, sha256: str, games: int) -> None:
+    known = json.loads(path.read_bytes()) if path.exists() else {}
+    with atomic_write(path) as file:
+        file.write(f"{json.dumps(known | {sha256: games}, indent=1)}\n".encode())
 
 
 def _select_models(registry: ModelRegistry, references: Sequence[str]) -> list[ModelView]:

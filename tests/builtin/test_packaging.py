@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.builtin import DIRECTORY, get_model_path, ladder
+from ringrift.builtin.history import count_builtin_games
 from ringrift.engine.config import CONFIGS
 from ringrift.train.base.model_export import inspect_model_file
 from tests.support.registry import stopped_node
@@ -18,6 +19,8 @@ def test_packaged_model_records_its_descent_from_the_anchor(config):
     assert records[-1].games > 0 and records[-1].samples > 0
     ancestors = [ladder.MODEL_SHA256, *(record.result for record in records[:-1])]
     assert [record.parent for record in records] == ancestors
+    games = sum(record.games for record in records if record.config == config)
+    assert count_builtin_games(inspect_model_file(get_model_path(config)).sha256) == games
 
 
 def test_packaged_models_take_less_than_5_mb():

@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
+from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, TrainingWork
-from ringrift.train.stats.schedule import long_game_factor
+from ringrift.train.stats.schedule import MAX_SAMPLES_PER_GAME, long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
 BASE_DECISIONS_PER_S: Final = 1_200.0
@@ -113,7 +114,7 @@ def scale_settings(
     if scale == 1:
         return settings
     search = 2 ** int(math.log2(scale) / math.log2(SCALE_PER_SEARCH_DOUBLING))
-    counted, _ = count_selfplay_samples(state, config, settings)
+    counted = count_lineage_samples(state, config, settings)
     simulations = scale_search_budget(settings, config, counted).full_simulations
     if (capacity := measure_training_capacity(state, config)) is not None:
         # Games that training cannot use are better spent on deeper searches.
@@ -142,6 +143,13 @@ def count_selfplay_samples(
     totals = state.shards.selfplay_totals_for(config)
     factor = long_game_factor(totals.full_rows, totals.games, settings.max_samples_per_game)
     return round(totals.full_rows / factor), factor
+
+
+def count_lineage_samples(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the samples that count towards thresholds, including those of a built-in model."""
+    counted, _ = count_selfplay_samples(state, config, settings)
+    per_game = min(settings.max_samples_per_game, MAX_SAMPLES_PER_GAME)
+    return counted + per_game * count_earlier_games(state, config)
 
 
 def get_width_factor(preset: Preset | None) -> float:

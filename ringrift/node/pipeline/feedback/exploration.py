@@ -11,6 +11,7 @@ from typing import Final
 from ringrift.node.pipeline.cluster.tracks import find_champion_track, iter_track
 from ringrift.node.pipeline.feedback.anomalies import LossHistory
 from ringrift.node.pipeline.feedback.quality import QualityEstimate
+from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback.boosts import SEVERITY_BOOSTS, decay_boost
@@ -89,7 +90,8 @@ def _find_stall(state: ClusterState, config: str) -> Trigger | None:
     ]
     if len(unsuccessful) < STALL_CHALLENGERS:
         return None
-    if unsuccessful[0].games_seen < STALL_GAMES_RATIO * champion.games_seen:
+    earlier = count_earlier_games(state, config)
+    if earlier + unsuccessful[0].games_seen < STALL_GAMES_RATIO * (earlier + champion.games_seen):
         return None
     return Trigger(
         f"stall of {len(unsuccessful)} candidates",

@@ -14,6 +14,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.devices import can_start_preset
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
+from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TrainingWork
@@ -100,9 +101,11 @@ def count_plateaus(state: ClusterState, reference: Model, track: str, samples: i
     """Count a track's long gaps between promotions, including the gap up to `samples` samples."""
     winners = [*state.models.with_verdict(reference.config, "promoted"), reference]
     milestones = sorted(it.rows_seen for it in winners if find_track(state, it) == track)
+    totals = state.shards.totals_for(reference.config)
+    earlier = count_earlier_games(state, reference.config) * totals.full_rows / max(1, totals.games)
     plateaus = sum(
         start >= MIN_ANNEALING_SAMPLES and end >= ANNEALING_SAMPLES_RATIO * start
-        for start, end in pairwise([*milestones, samples])
+        for start, end in pairwise(earlier + it for it in (*milestones, samples))
     )
     return min(MAX_ANNEALINGS, plateaus)
 

@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples, scale_settings
+from ringrift.node.pipeline.cluster.scaling import count_lineage_samples, scale_settings
 from ringrift.node.pipeline.feedback.feedback_loops import compute_temperature_boost
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.selfplay.allocation import Shares
@@ -130,7 +130,7 @@ def _build_largest_item(
         options = SelfplayOptions()
     else:
         options = _build_options(settings, compute_temperature_boost(shares.loops, config))
-    samples, _ = count_selfplay_samples(state, config, settings)
+    samples = count_lineage_samples(state, config, settings)
     work = build_selfplay_item(config, settings, options, samples)
     if needs_warm_start(state, config, settings):
         return replace(work, payload=replace(work.payload, teacher=settings.warm_start))

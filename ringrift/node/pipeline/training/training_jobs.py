@@ -13,6 +13,7 @@ from ringrift.node.pipeline.cluster.devices import (
 )
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.scaling import (
+    count_lineage_samples,
     count_selfplay_samples,
     scale_learning_rate,
     scale_settings,
@@ -338,7 +339,8 @@ def _select_window(
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the size of a configuration's self-play window, in full-search samples."""
-    counted, factor = count_selfplay_samples(state, config, settings)
+    _, factor = count_selfplay_samples(state, config, settings)
+    counted = count_lineage_samples(state, config, settings)
     window = round(
         window_rows(counted, scale_settings(state, config, settings).window_start_rows) * factor
     )
