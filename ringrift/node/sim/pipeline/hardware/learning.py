@@ -13,8 +13,6 @@ from ringrift.node.state.work import GPU_TRACK, TrainingOutcome, TrainingWork, t
 BUILTIN_ELO: Final = 1650.0
 ELO_PER_DOUBLING: Final = 80.0
 NOISE_ELO: Final = 8.0
-PARITY_SAMPLES: Final = 3e6
-"""The training samples after which `v3` equals a built-in model."""
 BUILTIN_SAMPLES: Final = 5e6
 MAX_SCOUT_GAIN_ELO: Final = 150.0
 BREAKTHROUGH_ELO: Final = 50.0
@@ -31,7 +29,7 @@ class Learning:
         self.earlier_samples: dict[str, float] = {}
         self._cluster = cluster
         self._jobs = jobs
-        self._trained_samples: dict[str, float] = {}
+        self._lineages: dict[str, tuple[float, float]] = {}  # starting Elo and samples, by model
         self._floors: dict[str, float] = {}
 
     def break_through(self) -> None:
@@ -44,18 +42,19 @@ class Learning:
     def train(self, config: str, work: TrainingWork, drawn: int, seconds: float) -> TrainingOutcome:
         """Return the outcome of a job that drew `drawn` samples."""
         is_large = training_track(work) == GPU_TRACK
-        first = self.earlier_samples.get(config, 0.0) if is_large else 0.0
-        samples = self._trained_samples.get(work.parent or "", first) + drawn
-        if is_large:
-            gain = ELO_PER_DOUBLING * math.log2(samples / PARITY_SAMPLES)
-        else:
-            gain = ELO_PER_DOUBLING * math.log2(1 + samples / BUILTIN_SAMPLES)
+        start_elo, samples = self._lineages.get(work.parent or "", (BUILTIN_ELO, 0.0))
+        if work.preset and work.parent is not None:  # A copy starts as strong as its parent.
+            start_elo = self._jobs.get_elo(work.parent)
+            samples = self.earlier_samples.get(config, 0.0)
+        samples += drawn
+        gain = ELO_PER_DOUBLING * math.log2(1 + samples / BUILTIN_SAMPLES)
+        if not is_large:
             gain = min(MAX_SCOUT_GAIN_ELO, gain)
-        elo = BUILTIN_ELO + gain + self._cluster.rng.gauss(0, NOISE_ELO)
+        elo = start_elo + gain + self._cluster.rng.gauss(0, NOISE_ELO)
         if is_large:
             elo = max(elo, self._floors.get(config, -math.inf))
         model = self._jobs.create_model(elo)
-        self._trained_samples[model] = samples
+        self._lineages[model] = start_elo, samples
         return replace(
             self._jobs.train(config, work, seconds),
             model=model,
