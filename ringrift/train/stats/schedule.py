@@ -9,8 +9,8 @@ GROWTH_SCALE = 0.15
 LAPTOP_START_ROWS = 20_000
 MAX_SAMPLES_PER_GAME = 32
 """The default of `pipeline.max_samples_per_game`."""
-
-
+MIN_SAMPLES_PER_THREAD = 32
+"""With fewer samples of a step, a thread would mostly wait for the others."""
 WARM_START_SAMPLES = 20_000
 """Number of teacher samples required for the first training job of a warm start."""
 
@@ -27,10 +27,14 @@ def training_threshold(played: int, *, share: float, first: int, most: int) -> i
 def training_core_count(cores: int) -> int:
     """Return how many cores a training job takes from self-play.
 
-    CPU training scales poorly (one core reached at least 75% of the speed of two), so training gets
-    just enough cores to keep up with self-play.
+    That is just enough to keep up with self-play.
     """
     return max(1, cores // 4)
+
+
+def count_useful_threads(batch_size: int) -> int:
+    """Return the number of threads among which a small model's training step can be divided."""
+    return max(1, batch_size // MIN_SAMPLES_PER_THREAD)
 
 
 def window_rows(seen: int, start: int = LAPTOP_START_ROWS) -> int:

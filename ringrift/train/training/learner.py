@@ -29,9 +29,11 @@ from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.flat_state import flatten_state
 from ringrift.train.network.fused_training import FusedTraining, can_fuse_training
+from ringrift.train.network.training_buffers import has_sparse_stem
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.fused_losses import compute_fused_losses
+from ringrift.train.training.fused_threads import FusedThreads
 
 _LOSS_WEIGHTS = {
     # The policy and value heads start with equal weight (Silver et al. 2018). See `value_targets`.
@@ -195,10 +197,20 @@ class Learner:
     `rows` counts the samples trained on since the optimizer was created. With bfloat16 precision,
     the forward pass uses autocast while weights and losses stay float32. With `fine_tune`,
     batch normalization uses the network's stored statistics and does not update them.
+
+    Attributes:
+        threads: The number of micro-batches that run concurrently, which is at most the argument
+            of that name. Only the fused kernels of a `scout` network use more than one.
     """
 
     def __init__(
-        self, network: Network, team: ProcessGroup, precision: Precision, *, fine_tune: bool = False
+        self,
+        network: Network,
+        team: ProcessGroup,
+        precision: Precision,
+        *,
+        fine_tune: bool = False,
+        threads: int = 1,
     ) -> None:
         self.team = team
         self.average_half_life: float = AVERAGE_HALF_LIFE_ROWS
@@ -215,7 +227,8 @@ class Learner:
         # Walking the modules on every step would add a tenth to a small network's training time.
         self._parameters = list(self.network.parameters())
         self._mode: bool | None = None
-        self._fused: FusedTraining | None = None
+        self.threads = 1
+        self._fused: FusedThreads | None = None
         self._fused_average: FusedTraining | None = None
         self.optimiser: torch.optim.Optimizer | FlatAdamW
         if precision == "float32" and can_fuse_training(self.network, team.device):
@@ -224,7 +237,9 @@ class Learner:
                 self._parameters, raw.parameters, _ADAM_EPSILON, _WEIGHT_DECAY
             )
             all_reduce = team.all_reduce if team.size > 1 else None
-            self._fused = FusedTraining(self.network, raw, all_reduce)
+            if team.size == 1 and has_sparse_stem(self.network):
+                self.threads = threads
+            self._fused = FusedThreads(self.network, raw, self.threads, all_reduce)
             self._fused_average = FusedTraining(self.average, averaged)
         else:
             averaged, raw = map(_parameters_and_buffers, (self.average, self.network))
@@ -279,7 +294,7 @@ class Learner:
         return StepLosses(tuple(values[: len(TERMS)]), tuple(values[len(TERMS) :]), loss)
 
     def _forward_backward_fused(
-        self, fused: FusedTraining, batches: list[Batch], learning: bool
+        self, fused: FusedThreads, batches: list[Batch], learning: bool
     ) -> StepLosses:
         assert isinstance(self.optimiser, FlatAdamW)
         counts = np.zeros(len(TERMS))
@@ -287,11 +302,7 @@ class Learner:
             counts += _count_targets(batch)
         self._all_reduce(counts)
         factors = np.array(self.loss_weights) / np.maximum(counts, 1)
-        sums = np.zeros_like(counts)
-        for batch in batches:
-            sums += compute_fused_losses(fused, batch, factors)
-            if learning:
-                fused.backward(self.optimiser.grad)
+        sums = fused.run(batches, factors, self.optimiser.grad if learning else None)
         self._all_reduce(sums)
         if learning:
             self.team.all_reduce([self.optimiser.grad])

@@ -49,6 +49,7 @@ from ringrift.train.network.weights import (
     save_state,
     save_weights,
 )
+from ringrift.train.stats.schedule import count_useful_threads
 from ringrift.train.training import imitation
 from ringrift.train.training.distributed import ProcessGroup, single_process_group
 from ringrift.train.training.learner import (
@@ -255,12 +256,12 @@ class _TrainingLoop:
             )
             threads = job.threads if group.folder is None else job.threads // group.size
             self.loader = BatchLoader(window, self._plan, max(1, threads - 1), prepare)
-        else:  # Background threads would only compete with training for the same cores.
-            self.loader = BatchLoader(window, self._plan)
+        else:  # Without a background thread, all training threads would wait for each batch.
+            self.loader = BatchLoader(window, self._plan, int(learner.threads > 1))
         self._monitor, self.loss_spikes = LossMonitor(), 0
         self._sums: list[tuple[float, ...]] = []
         self._counts: list[tuple[float, ...]] = []
-        self.micro_batches = context.team.parts
+        self.micro_batches = max(group.parts, learner.threads)
         self._checkpoint, self._dataset = _checkpoint_path(job, window), window.sha256
         self.has_checkpoint = False
         self._next_step = self._resume()
@@ -426,22 +427,23 @@ def _create_learner(
     job: TrainingJob, config: Config, group: ProcessGroup
 ) -> tuple[Learner, Network | None]:
     """Return the job's learner, and the model that it must first imitate, if any."""
+    threads = min(job.threads, count_useful_threads(job.batch_size))
     if job.parent is not None:
-        return _restore_learner(job, job.parent, config, group), None
+        return _restore_learner(job, job.parent, config, group, threads), None
     network, teacher = create_network(job, config)
     precision = _choose_precision(job, network, group.device)
     # Random weights have no normalization statistics to keep.
     fine_tune = job.fine_tune and job.teacher is not None and teacher is None
-    return Learner(network, group, precision, fine_tune=fine_tune), teacher
+    return Learner(network, group, precision, fine_tune=fine_tune, threads=threads), teacher
 
 
 def _restore_learner(
-    job: TrainingJob, parent: Weights, config: Config, group: ProcessGroup
+    job: TrainingJob, parent: Weights, config: Config, group: ProcessGroup, threads: int
 ) -> Learner:
     network = load_weights(Path(parent.path), config, parent.sha256)[1]
     network = upgrade_lookahead(network, job.lookahead_version)
     precision = _choose_precision(job, network, group.device)
-    learner = Learner(network, group, precision, fine_tune=job.fine_tune)
+    learner = Learner(network, group, precision, fine_tune=job.fine_tune, threads=threads)
     if job.parent_state is not None:
         path = job.parent_state.path
         tensors, metadata = load_state(Path(path), job.parent_state.sha256)

@@ -21,8 +21,8 @@ MIN_SPEED_FRACTION: Final = 0.6
 """A node counts as fast from this fraction of the best speed. Equal hardware measures unequally."""
 RECENT_JOBS: Final = 4
 """A job that another node took over does not move a configuration, unless this many in a row do."""
-MAX_SMALL_MODEL_SLOTS: Final = 2
-"""A small model trains on one thread. The second slot speeds up the replay of new shards."""
+MAX_SMALL_MODEL_SLOTS: Final = 4
+"""The threads that can share a step of a small model, at the default batch size."""
 
 
 def count_required_slots(item: Item, slots: int) -> int:
