@@ -12,8 +12,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
+from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
-from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Final
 
+from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import find_champion_track, iter_track
 from ringrift.node.pipeline.feedback.anomalies import LossHistory
 from ringrift.node.pipeline.feedback.quality import QualityEstimate
-from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback.boosts import SEVERITY_BOOSTS, decay_boost

@@ -13,8 +13,8 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.devices import can_start_preset
+from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
-from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TrainingWork

@@ -5,9 +5,7 @@ it. A cluster that trains another architecture starts that one from the built-in
 """
 
 from ringrift import builtin
-from ringrift.builtin.history import count_builtin_games
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.models import is_trusted
 from ringrift.node.state.state import ClusterState
 
 
@@ -25,14 +23,6 @@ def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSetting
         if state.configs.is_active(config) and _is_unstarted(state, config)
     ]
     return unstarted if state.expected_features.builtin_models else []
-
-
-def count_earlier_games(state: ClusterState, config: str) -> int:
-    """Return the games of the built-in model that a configuration's training continues, if any."""
-    champion = state.configs.rows[config].champion
-    imported = reversed(state.models.list_imported(config))
-    start = next((model for model in imported if is_trusted(model, champion)), None)
-    return 0 if start is None else count_builtin_games(start.sha256)
 
 
 def _is_unstarted(state: ClusterState, config: str) -> bool:

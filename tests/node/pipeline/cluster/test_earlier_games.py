@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.builtin import get_model_path
+from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.scaling import count_lineage_samples
 from ringrift.node.pipeline.models.growth import count_plateaus
-from ringrift.node.pipeline.models.initial_models import count_earlier_games
 from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     compute_training_window,
