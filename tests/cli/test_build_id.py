@@ -120,3 +120,8 @@ def test_build_outside_a_repository_has_an_unknown_commit(checkout, tmp_path):
     shutil.rmtree(checkout / ".git")
     installed = build_and_unpack(checkout, "wheel", tmp_path / "wheel")
     assert build_id_in(installed) == f"{__version__}+unknown"
+
+
+def test_package_runs_as_a_module():
+    command = [sys.executable, "-m", "ringrift", "--version"]
+    assert build_id() in subprocess.check_output(command, text=True)
