@@ -190,6 +190,15 @@ def test_checkpoint_of_another_node_or_before_a_pass_is_kept(node: str) -> None:
     assert ledger.state.work.rows[item].live and ledger.state.work.rows[item].left == sha(100)
 
 
+def test_second_checkpoint_after_a_pass_is_suspect() -> None:
+    ledger, item = leave_checkpoints("m")
+    ledger.do(c.PassCheck(node="m", boot=1))
+    claim = ledger.claim(node="m").claim
+    ledger.do(c.ReturnWork(item=item, claim=claim, reason="drain", left=sha(101)))
+    ledger.do(fail("m"))
+    assert not ledger.state.work.live(CONFIG, "training")
+
+
 def test_training_that_has_discarded_a_suspect_checkpoint_continues() -> None:
     ledger, item = leave_checkpoints("m")
     ledger.do(c.FailWork(item=item, claim=ledger.claim().claim, reason="crash"))

@@ -264,3 +264,21 @@ async def test_wrong_answer_during_an_upload_discards_every_shard(tmp_path: Path
     workspace.publish = publish
     assert await workspace.recover_all() == 0
     assert len(workspace.published) == 1 and not claim_dir.shards()
+
+
+async def test_shard_that_a_suspect_job_saves_as_it_stops_is_discarded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    workspace.clear_cache = lambda: None
+    claim_directory(workspace.directory, 7, 12).create()
+    create_files(workspace.directory, "suspect")
+    stopped = []
+
+    async def save_on_stop(_recovery, claim_dir):
+        if not stopped:
+            stopped.append(write_test_shard(claim_dir.out, 0))
+
+    monkeypatch.setattr(JobRecovery, "stop_orphan", save_on_stop)
+    assert await workspace.recover_all() == 0
+    assert stopped and not workspace.proposed

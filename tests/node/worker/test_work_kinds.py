@@ -12,6 +12,7 @@ from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.state.features import Features
 from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS, NEWEST
 from ringrift.node.state.work import (
+    EqualTime,
     EvaluationOutcome,
     EvaluationWork,
     Item,
@@ -116,6 +117,30 @@ def test_selfplay_job_receives_all_payload_fields() -> None:
     for name in SelfplayWork.__struct_fields__:
         if name not in ("weights", "teacher", "options"):
             assert getattr(job, name) == getattr(SELFPLAY, name)
+
+
+def test_training_job_receives_all_payload_fields() -> None:
+    fields = {"weighting": "opponent_elo", "source_elos": (("a" * 12, 1500),), "fine_tune": True}
+    work = item_with(TRAINING, parent_state=SHARD, track="gpu", **fields)
+    job = build_job(work, threads=3)
+    files = {"shards", "parent", "parent_state"}
+    recorded = {"games_seen", "rows_seen", "rollback"}
+    for name in {*TrainingWork.__struct_fields__} - files - recorded - {"track", "preset"}:
+        assert getattr(job, name) == getattr(work.payload, name), name
+    assert [it.sha256 for it in (*job.shards, job.parent, job.parent_state)] == [
+        SHARD,
+        MODEL,
+        SHARD,
+    ]
+    assert (job.threads, Path(job.checkpoint_dir).name) == (3, "gpu")
+
+
+def test_match_gives_each_player_its_own_budget() -> None:
+    budgets = EqualTime(candidate=32, opponent=256)
+    job = build_job(item_with(EVALUATION, opponent=SHARD, simulations=budgets, first_opening=40))
+    assert (job.candidate.sha256, job.simulations) == (MODEL, 32)
+    assert (job.opponent.sha256, job.opponent_simulations) == (SHARD, 256)
+    assert (job.first_opening, job.openings, job.judge) == (40, 20, job.opponent)
 
 
 @pytest.mark.parametrize(("weights", "teacher"), [(None, "heuristic-3"), (MODEL, None)])

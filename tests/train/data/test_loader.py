@@ -145,3 +145,15 @@ def test_prefetched_batches_equal_batches_built_on_request(shards, tmp_path, mon
             expected = BatchLoader(window, plan).load(step, parts)
             for one, other in zip(prefetching.load(step, parts), expected, strict=True):
                 assert_batches_equal(one, other)
+
+
+def test_steps_cover_the_whole_plan_in_order(shards, tmp_path, monkeypatch):
+    monkeypatch.setattr(loader, "CHUNK_SAMPLES", 48)
+    window = open_shards(tmp_path, shards)
+    plan = BatchPlan(window.draw(150, "uniform", {}, seed=1), 16, 0.3, seed=2)
+    batches = BatchLoader(window, plan)
+    loaded = torch.cat([batches.load(step)[0].eliminations for step in range(plan.steps)])
+    data, rows = window.gather(plan.samples)
+    # These targets depend on the game and the seat, but not on the symmetry.
+    torch.testing.assert_close(loaded, BatchBuilder(data).build(rows, 0.3).eliminations)
+    assert not torch.equal(loaded[:48], loaded[48:96])
