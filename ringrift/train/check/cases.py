@@ -19,6 +19,7 @@ from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.check.answers import Answer
 from ringrift.train.check.case_jobs import BATCH_SIZE, CaseJobs
 from ringrift.train.check.workloads import ANCHOR, GAMES, RunJob
+from ringrift.train.data.loader import CHUNK_SAMPLES
 from ringrift.train.data.sampling import STRATEGIES
 from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.network import architecture_for, initial_network
@@ -89,6 +90,8 @@ def list_cases() -> Iterator[Case]:
     yield Case("resumed match", _resume_match, _MULTIPLAYER)
     yield Case("resumed training", _resume_training)
     yield Case("continued training", _continue_training)
+    yield Case("long training", _train_long)
+    yield Case("training from a teacher", _train_from_teacher)
     yield Case("training on a full window", _train_on_full_window)
     yield Case("match with unequal simulations", _play_unequal_match, _MULTIPLAYER)
     yield Case("match against the built-in model", _play_builtin_model)
@@ -241,6 +244,17 @@ def _continue_training(jobs: CaseJobs) -> None:
     state = Weights(done.state_sha256, done.state_path)
     model = Weights(done.sha256, done.path)
     train(model, parent_state=state, window_rows=30, max_reuse=12, max_seconds=8)
+
+
+def _train_long(jobs: CaseJobs) -> None:
+    """Train on two threads, past the warm-up and through several of the loader's chunks."""
+    # At the usual learning rate, rounding errors would grow beyond the tolerance.
+    samples = 2 * CHUNK_SAMPLES + 256
+    jobs.train(new_rows=samples, max_reuse=1, batch_size=64, learning_rate=1e-5, threads=2)
+
+
+def _train_from_teacher(jobs: CaseJobs) -> None:
+    jobs.train(None, teacher=ANCHOR, preset="scout", lookahead_version=_VERSIONS[-1])
 
 
 def _train_on_full_window(jobs: CaseJobs) -> None:
