@@ -77,7 +77,9 @@ def get_games_per_s(status: StatusView) -> float | None:
     """Return the cluster's self-play speed, or None if it is unknown."""
     if status.games_per_s is not None:
         return status.games_per_s
-    rates = [config.games_per_s for config in status.configs if config.games_per_s is not None]
+    # An older node, or one without a leader, has only the registered rates that its rows show.
+    unmeasured = (config for config in status.configs if config.live_games_per_s is None)
+    rates = [config.games_per_s for config in unmeasured if config.games_per_s is not None]
     return sum(rates) if rates else None
 
 

@@ -1,7 +1,7 @@
 """Estimate the current self-play speed from running jobs. Performs no I/O."""
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
@@ -50,44 +50,54 @@ class Throughput:
 def measure_throughput(
     state: ClusterState, observed: Observation, running: RunningWork
 ) -> Throughput:
-    """Multiply each node's self-play claims by the rate per job that it reports.
+    """Add up the speed of the running self-play jobs by configuration, by node and in total.
 
-    A configuration uses the rate at which its shards were recently registered if it has no job with
-    a known rate, or if that rate is higher and a node that runs it does not send reports.
+    All three are sums of the same terms, so each total equals the sum of its known rows.
     """
     by_node = defaultdict[str, float](float)
     by_config = defaultdict[str, float](float)
-    incomplete = set[str]()
-    for node, claims in running.selfplay_by_node.items():
-        received = observed.get_report(node)
-        if received is None:
-            incomplete.update(() if observed.is_down(node) else claims)
-            continue
-        for config, rate in received.report.selfplay_rates.items():
-            if games_per_s := claims.get(config, 0) * rate:
-                by_node[node] += games_per_s
-                by_config[config] += games_per_s
+    for node, config, games_per_s in _iter_speeds(observed, running):
+        by_node[node] += games_per_s
+        by_config[config] += games_per_s
 
-    configs: dict[str, float | None] = {}
-    for config in state.configs.rows:
-        if not state.configs.is_active(config) and config not in running.selfplay_by_config:
-            configs[config] = 0.0
-            continue
-        live = by_config.get(config)
-        recent = observed.history.games_per_s(config)
-        use_recent = live is None or (config in incomplete and (recent or 0.0) > live)
-        configs[config] = recent if use_recent else live
-    # The recent rate of a configuration that is not running would count its former slots twice.
-    counted = running.selfplay_by_config.keys() or configs.keys()
-    known = [rate for config, rate in configs.items() if config in counted and rate is not None]
-
+    idle = None if observed.leader_id is None else 0.0  # Offline self-play holds no claims.
+    claims = running.selfplay_by_node
+    playing = {config for node in claims if not observed.is_down(node) for config in claims[node]}
+    configs = {
+        name: by_config.get(name) if name in playing else idle for name in state.configs.rows
+    }
     nodes: dict[str, float | None] = {
-        row.id: 0.0
+        row.id: idle
         for row in state.members.nodes()
         if row.boot_record is not None
         and "selfplay" in row.boot_record.abilities.kinds
         and row.id not in running.selfplay_by_node
-        and observed.leader_id is not None  # Offline self-play holds no claims.
         and observed.is_alive(row.id)
     }
-    return Throughput(sum(known) if known else None, configs, {**nodes, **by_node})
+    total = sum(by_config.values()) if by_config else None
+    return Throughput(total if playing else idle, configs, {**nodes, **by_node})
+
+
+def _iter_speeds(observed: Observation, running: RunningWork) -> Iterator[tuple[str, str, float]]:
+    """Yield each known (node, configuration, games per second).
+
+    A node's speed is its claims times the rate per job that it reports. Nodes without such a rate
+    share the recently registered games that the reported rates do not account for.
+    """
+    reported = defaultdict[str, float](float)
+    unrated = defaultdict[str, Counter[str]](Counter)
+    for node, claims in running.selfplay_by_node.items():
+        if observed.is_down(node):
+            continue
+        received = observed.get_report(node)
+        for config, jobs in claims.items():
+            if received is not None and (rate := received.report.selfplay_rates.get(config)):
+                reported[config] += jobs * rate
+                yield node, config, jobs * rate
+            else:
+                unrated[config][node] = jobs
+    for config, claims in unrated.items():
+        remainder = (observed.history.games_per_s(config) or 0.0) - reported[config]
+        if remainder > 0:
+            rate = remainder / claims.total()
+            yield from ((node, config, jobs * rate) for node, jobs in claims.items())

@@ -117,7 +117,7 @@ class ConfigView(View, frozen=True):
         stages: How recently each pipeline stage completed.
         new_rows: Full-search samples added since the last training attempt.
         rows_due: The new samples required for the next training job, or None if none is planned.
-        live_games_per_s: The speed of its running self-play jobs, or else `games_per_s`.
+        live_games_per_s: The speed of its running self-play jobs.
         game_stats: How its recent games ended, or None if no recent shard has statistics.
         waits_for: The configuration whose champion will be transferred as this one's first model.
             Self-play starts after that.
@@ -165,7 +165,7 @@ class ConfigView(View, frozen=True):
 
     @property
     def current_games_per_s(self) -> float | None:
-        """The speed to display: the live estimate, or the registered rate from an older node."""
+        """The live estimate or, if that is unknown, the registered rate."""
         return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s
 
     @property

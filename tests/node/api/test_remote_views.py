@@ -11,6 +11,7 @@ from ringrift.node.health.reports import ReceivedReport, build_job_reports
 from ringrift.node.health.throughput import MAX_RATE_AGE_S, SelfplayRates
 from ringrift.node.runtime import settings as s
 from ringrift.node.state import commands as c
+from ringrift.present.nodes import get_games_per_s
 from ringrift.wire.job import EXPORT_UNIT
 from ringrift.wire.reports import BackupReport, NodeReport
 from ringrift.wire.views import (
@@ -96,7 +97,7 @@ def test_speed_is_known_before_first_shard_and_unknown_before_first_game() -> No
     history = FakeHistory()
     history.games_per_s = lambda config: 9.0
     mixed = dataclasses.replace(observe(gpu=fast), history=history)
-    assert get_rates(mixed) == [9.0, 9.0, 0.0, 6.0, None]
+    assert get_rates(mixed) == [9.0, 9.0, 0.0, 6.0, 3.0]
 
     # The released field counts only registered games, so that it reveals a stall.
     history.games_per_s = lambda config: 0.25
@@ -104,6 +105,25 @@ def test_speed_is_known_before_first_shard_and_unknown_before_first_game() -> No
     config = make_status(ledger, stalled).configs[0]
     assert (config.games_per_s, config.current_games_per_s) == (0.25, 6.5)
     assert replace(config, live_games_per_s=None).current_games_per_s == 0.25
+
+
+def test_configuration_without_a_running_job_has_no_speed() -> None:
+    history = FakeHistory()
+    history.games_per_s = lambda config: 9.0
+    status = make_status(create_cluster(), dataclasses.replace(observe(), history=history))
+    assert status.games_per_s == status.configs[0].current_games_per_s == 0
+
+
+def test_idle_configuration_does_not_stand_in_for_an_unknown_speed() -> None:
+    ledger = create_cluster()
+    ledger.do(c.SetConfigMode(config="hex8_3p", mode="paused", by="n"))
+    ledger.add()
+    ledger.claim(node="gpu")
+    history = FakeHistory()
+    history.games_per_s = {"hex8_3p": 9.0}.get
+    status = make_status(ledger, dataclasses.replace(observe(gpu=receive()), history=history))
+    assert [config.current_games_per_s for config in status.configs] == [None, 0]
+    assert get_games_per_s(status) is None
 
 
 def test_rate_carries_over_to_new_jobs() -> None:
