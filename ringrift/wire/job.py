@@ -37,6 +37,7 @@ FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory", "gpu_full
 # Other processes compare progress units, so these values must not change.
 GAMES_UNIT: Final = "games"
 SAMPLES_UNIT: Final = "rows"
+FETCH_UNIT: Final = "files fetched"
 EXPORT_UNIT, SHARDS_UNIT = "rows replayed", "shards replayed"
 """Progress units that a training job reports while it builds its dataset."""
 COMPILING = "kernel groups compiled"

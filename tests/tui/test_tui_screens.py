@@ -8,7 +8,7 @@ from ringrift.client import RefusedError
 from ringrift.tui.draw.lines import measure
 from ringrift.tui.screens import PAGES
 from ringrift.wire.details import AccessView
-from ringrift.wire.job import COMPILING
+from ringrift.wire.job import COMPILING, FETCH_UNIT
 from ringrift.wire.logs import LogLineView
 from ringrift.wire.views import ProgressView, SeedView
 from tests.support import dashboard
@@ -128,6 +128,11 @@ def test_model_pages_show_the_seed_and_rating_matches(size):
     screen.press("\r")
     assert "Seeded from square8_3p generation 12" in screen.text
     assert "fixed length" in screen.text and rated.opponent in screen.find_line(" rating")
+
+
+def test_job_that_has_only_fetched_its_inputs_has_no_progress_bar():
+    fetched = ProgressView(done=1, total=1, unit=FETCH_UNIT, rate=None, age_s=0)
+    assert "━" not in PureDashboard(create_new_cluster(fetched), "work").find_line("#4 ")
 
 
 def test_unknown_speed_is_not_shown_as_zero():

@@ -140,7 +140,9 @@ def summarize_work(item: Item) -> str:
             )
         case SelfplayWork(games=games, weights=weights):
             player = "an untrained model" if weights is None else weights[:8]
-            return f"{plural(games, 'game')}, starting with {player}"
+            played = games if item.outcome is None else item.outcome.games
+            part = "" if played == games else f"{played:,} of "
+            return f"{part}{plural(games, 'game')}, starting with {player}"
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
             kind = f"{preset} model" if preset else "model"
             origin = f"a new {kind}" if parent is None else parent[:8]

@@ -4,7 +4,6 @@ One training job fetches missing games, builds the dataset and trains, so those 
 together. Background replication is not counted as a sync.
 """
 
-from collections import Counter
 from collections.abc import Mapping
 
 from ringrift.node.health.detectors.learning import PLATEAU_S
@@ -18,11 +17,9 @@ from ringrift.node.pipeline.cluster.deadlines import (
 )
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
-from ringrift.wire.job import EXPORT_UNIT, SHARDS_UNIT
+from ringrift.wire.job import EXPORT_UNIT, FETCH_UNIT, SHARDS_UNIT
 from ringrift.wire.views import StageAgeView
 
-FETCH_UNIT = "files fetched"
-"""The progress unit reported while a job's inputs are fetched from other nodes."""
 COMPLETION_EVENTS: Mapping[str, tuple[str, ...]] = {
     "SELFPLAY": ("NEW_GAMES_AVAILABLE",),
     "NPZ_EXPORT": ("TRAINING_COMPLETED",),
@@ -65,12 +62,8 @@ def compute_stage_ages(
 ) -> dict[str, tuple[StageAgeView, ...]]:
     """Return the ages of the seven stages of each configuration, in pipeline order."""
     running = running or RunningWork.from_state(state)
-    fetching = find_fetching_items(state, observed)
-    playing = running.selfplay_by_config - Counter(
-        item.config for item in fetching if item.kind == "selfplay"
-    )
-    busy = {(config, "SELFPLAY") for config in playing}
-    busy |= {(item.config, _get_stage(item, observed)) for item in (*fetching, *running.others)}
+    busy = {(config, "SELFPLAY") for config in running.selfplay_by_config}
+    busy |= {(item.config, _get_stage(item, observed)) for item in running.others}
     alive = (row for row in state.members.nodes() if observed.is_alive(row.id))
     others = (observed.age_s(row.joined_at_ms) or 0.0 for row in alive if row.id != observed.me)
     uptime_s = max([observed.uptime_s, *others])
@@ -81,11 +74,11 @@ def compute_stage_ages(
 
 
 def _get_stage(item: Item, observed: Observation) -> str:
+    if item.kind in _STAGE_BY_KIND:
+        return _STAGE_BY_KIND[item.kind]
     if _get_progress_unit(item, observed) == FETCH_UNIT:
         return "SYNC"
-    if is_exporting(item, observed):
-        return "NPZ_EXPORT"
-    return _STAGE_BY_KIND.get(item.kind, "TRAINING")
+    return "NPZ_EXPORT" if is_exporting(item, observed) else "TRAINING"
 
 
 def _build_stage_ages(

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from ringrift.base.format import format_size
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.disk_budget import DiskBudget
-from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -70,6 +69,7 @@ from ringrift.node.worker.workspace import (
     claim_directory,
 )
 from ringrift.wire.job import (
+    FETCH_UNIT,
     Failed,
     Finished,
     GpuFallback,

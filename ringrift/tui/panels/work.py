@@ -14,7 +14,7 @@ from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import Content, Line, Span, align, bad, dim, join, strong, warn
 from ringrift.tui.state import ClusterData
-from ringrift.wire.job import COMPILING
+from ringrift.wire.job import COMPILING, FETCH_UNIT
 from ringrift.wire.views import WorkView
 
 KIND_LABELS: Final = {"selfplay": "self-play"}
@@ -30,7 +30,9 @@ def is_compiling(item: WorkView) -> bool:
 
 def get_fraction_done(item: WorkView) -> float | None:
     progress = item.progress
-    return progress.done / progress.total if progress is not None and progress.total else None
+    if progress is None or not progress.total or progress.unit == FETCH_UNIT:
+        return None  # Fetched inputs would fill the bar of a job that has not begun.
+    return progress.done / progress.total
 
 
 def format_work_state(item: WorkView, bar_width: int) -> Content:

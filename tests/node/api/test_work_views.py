@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.api.work_views import build_work_detail
-from ringrift.node.state.work import EqualTime, EvaluationWork, PanelTask
+from ringrift.node.api.work_views import build_work_detail, summarize_work
+from ringrift.node.state.work import EqualTime, EvaluationWork, PanelTask, SelfplayOutcome
 from tests.support.node.api.views import make_observation
 from tests.support.node.state.cluster import Ledger, sha, training
 
@@ -27,3 +27,12 @@ def test_nested_parameters_are_summarized(payload, name, expected):
     parameters = build_work_detail(ledger.state, make_observation(), item, ()).parameters
     assert expected in parameters[name]
     assert not any("(" in value for value in parameters.values())
+
+
+def test_finished_item_shows_what_was_played():
+    ledger = Ledger.bootstrap()
+    item = replace(ledger.state.work.rows[ledger.add()], state="completed")
+    requested = item.payload.games
+    for games, expected in ((3, f"3 of {requested} games"), (requested, f"{requested} games")):
+        outcome = SelfplayOutcome(games, 90, 1.0)
+        assert summarize_work(replace(item, outcome=outcome)).startswith(expected)

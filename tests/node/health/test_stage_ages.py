@@ -64,6 +64,13 @@ def test_training_progress_selects_the_busy_stage() -> None:
         assert [name for name, each in found.items() if each.busy] == [stage]
 
 
+def test_starting_selfplay_job_does_not_count_as_training() -> None:
+    ledger = Ledger.bootstrap()
+    key = ledger.add(), ledger.claim().claim
+    found = get_stages(ledger, {key: FETCH_UNIT})[CONFIG]
+    assert [name for name, each in found.items() if each.busy] == ["SELFPLAY"]
+
+
 def test_selfplay_limit_matches_the_stall_deadline() -> None:
     ledger = Ledger.bootstrap()
     assert get_stages(ledger, {})[CONFIG]["SELFPLAY"].limit_s == 7_200
