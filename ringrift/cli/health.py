@@ -26,6 +26,7 @@ from ringrift.present.problems import (
     format_retry,
     format_tier,
 )
+from ringrift.present.status_summary import format_summary
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import CircuitView, HealthView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -57,7 +58,9 @@ def health(
     else:
         # The score drops immediately, but a problem is reported only after its grace period.
         is_unexplained = status.health.level not in (None, "HEALTHY") and not status.problems
-        _print_score("cluster", status.health, with_components=explain or is_unexplained)
+        print(format_summary(status))
+        if explain or is_unexplained or status.health.is_capped:
+            _print_score("cluster", status.health, with_components=explain or is_unexplained)
         if explain and status.resilience is not None:
             _print_score("this node", status.resilience, with_components=True)
         if condition not in ("", "unknown"):

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.wire.impact import is_unreachable
-from ringrift.wire.views import JoinRequestView, MemberView, NodeView, StatusView
+from ringrift.wire.views import CircuitView, JoinRequestView, MemberView, NodeView, StatusView
 
 _CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")
 
@@ -41,8 +41,30 @@ def count_up(status: StatusView, *, voters: bool = False) -> int:
     return sum(is_up(node) for node in status.nodes if not voters or node.id in status.voters)
 
 
-def list_conditions(node: NodeView) -> list[Condition]:
+def count_slots(status: StatusView) -> tuple[int | None, int]:
+    """Return the busy slots, or None if unknown, and all slots of the nodes that accept work."""
+    usable = (node for node in status.nodes if is_up(node) and node.mode != "drained")
+    workers = [node for node in usable if node.slots and node.kinds != ()]
+    busy = [node.slots_busy for node in workers if node.slots_busy is not None]
+    total = sum(node.slots or 0 for node in workers)
+    return sum(busy) if len(busy) == len(workers) else None, total
+
+
+def has_never_started(node: NodeView) -> bool:
+    """Return whether a machine has joined, but its node has never run."""
+    return node.version is None and not node.alive
+
+
+def find_lost_peer(status: StatusView, circuit: CircuitView) -> str | None:
+    """Return the unreachable node that a breaker such as `link to n-1` protects against."""
+    peer = circuit.name.rpartition(" ")[2]
+    return next((node.id for node in status.nodes if node.id == peer and not is_up(node)), None)
+
+
+def list_conditions(status: StatusView, node: NodeView) -> list[Condition]:
     """Return what is unusual about a node, most important first. A healthy, active one has none."""
+    if has_never_started(node):
+        return [Condition("never started", "never started")]
     if node.restarting:
         return [Condition("restarting", "restarting")]
     if is_unreachable(node):
@@ -58,14 +80,14 @@ def list_conditions(node: NodeView) -> list[Condition]:
         found.append(Condition("memory", "low on memory"))
     if node.sick_loops:
         found.append(Condition("loops", plural(len(node.sick_loops), "failing loop")))
-    if node.circuits:
-        found.append(Condition("circuits", plural(len(node.circuits), "open circuit breaker")))
+    if tripped := sum(find_lost_peer(status, it) is None for it in node.circuits or ()):
+        found.append(Condition("circuits", plural(tripped, "open circuit breaker")))
     return found
 
 
-def format_conditions(node: NodeView) -> str:
+def format_conditions(status: StatusView, node: NodeView) -> str:
     """Describe all of a node's conditions, or return an empty string if it has none."""
-    return ", ".join(condition.text for condition in list_conditions(node))
+    return ", ".join(condition.text for condition in list_conditions(status, node))
 
 
 def format_raft_role(status: StatusView, member: NodeView | MemberView) -> str:

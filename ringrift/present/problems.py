@@ -4,11 +4,12 @@ from typing import Literal, NamedTuple
 
 from ringrift.base.format import plural
 from ringrift.present import text
+from ringrift.present.nodes import has_never_started
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.text import printable
-from ringrift.wire.views import CircuitView, ProblemView, StatusView
+from ringrift.wire.views import CircuitView, ConfigView, ProblemView, StatusView
 
-Level = Literal["good", "warn", "bad"]
+Level = Literal["good", "note", "warn", "bad"]
 
 
 class Verdict(NamedTuple):
@@ -28,7 +29,42 @@ def find_unsettled_reason(status: StatusView) -> str:
 
 
 def summarize_health(status: StatusView) -> list[Verdict]:
-    """Return the cluster's overall state, most severe first. The list is never empty."""
+    """Return the cluster's overall state, most severe first. The list is never empty.
+
+    A cluster that is paused or lacks a member is not called healthy, although nothing has failed.
+    """
+    verdicts = _assess_problems(status)
+    if states := _list_incomplete_states(status):
+        verdicts = [it for it in verdicts if it.level != "good"] + states
+    if 0 < (paused := count_paused(status)) < len(list_trained_configs(status)):
+        verdicts.append(Verdict(f"‖ {paused} paused", "note"))
+    if status.standalone:
+        verdicts.append(Verdict("○ standalone", "note"))
+    return verdicts
+
+
+def list_trained_configs(status: StatusView) -> list[ConfigView]:
+    """Return the game configurations in `pipeline.configs`, whether or not they are paused."""
+    return [config for config in status.configs if not config.removed]
+
+
+def count_paused(status: StatusView) -> int:
+    return sum(config.mode == "paused" for config in list_trained_configs(status))
+
+
+def is_paused(status: StatusView) -> bool:
+    """Return whether every game configuration is paused."""
+    return 0 < count_paused(status) == len(list_trained_configs(status))
+
+
+def _list_incomplete_states(status: StatusView) -> list[Verdict]:
+    states = [Verdict("‖ Paused", "warn")] if is_paused(status) else []
+    if unstarted := sum(map(has_never_started, status.nodes)):
+        states.append(Verdict(f"○ {unstarted} never started", "warn"))
+    return states
+
+
+def _assess_problems(status: StatusView) -> list[Verdict]:
     if status.problems is None:  # Older nodes report only their own health.
         return [_describe_node_health(status.voter_quorum_ok and status.healthy)]
     problems = sum(problem.severity == "problem" for problem in status.problems)

@@ -16,7 +16,7 @@ from ringrift.present.problems import format_problem as format_full_problem
 from ringrift.present.problems import format_tier
 from ringrift.present.status_summary import (
     Topic,
-    format_verdict,
+    format_summary,
     list_topics,
     sort_nodes,
 )
@@ -51,7 +51,7 @@ class _Section:
 def format_screen(status: StatusView, columns: int, lines: int) -> list[str]:
     """Format the most important facts for a screen of this size, and state what was left out."""
     names = build_display_names(status)
-    summary = [clip(format_verdict(status), columns)]
+    summary = [clip(format_summary(status), columns)]
     summary += (_fit_topic(topic, columns) for topic in list_topics(status, names))
     running = [item for item in status.work if item.state == "claimed"]
     problems = _Section("problem", [], [], len(status.problems or ()))
@@ -87,7 +87,7 @@ def format_screen(status: StatusView, columns: int, lines: int) -> list[str]:
 def format_full_report(status: StatusView, work: Iterable[WorkView]) -> list[str]:
     """Format the whole status without clipping. `work` must include every running item."""
     names = build_display_names(status)
-    summary = [format_verdict(status)]
+    summary = [format_summary(status)]
     for topic in list_topics(status, names):
         facts = topic.facts[:1] if topic.label == "Nodes" else topic.facts  # Nodes have a table.
         summary.append(f"{topic.label:<{LABEL_WIDTH}}{' · '.join(facts)}")
@@ -188,12 +188,12 @@ def _wrap_fix(problem: ProblemView, columns: int) -> Block:
 def _format_configs(status: StatusView, width: int | None) -> Block:
     configs = sorted(status.configs, key=lambda config: (not config.is_scheduled, -config.games))
     return format_table(
-        ("CONFIG", "GAMES", "SPEED", "GEN", "CHAMPION", "ELO ±95%", "NEXT TRAINING"),
+        ("CONFIG", "GAMES", "GAMES/H", "GEN", "CHAMPION", "ELO ±95%", "NEXT TRAINING"),
         (
             (
                 config.name,
                 text.count(config.games),
-                text.rate(config.current_games_per_s),
+                text.hourly(config.current_games_per_s),
                 str(config.generation),
                 text.player(config.champion),
                 text.elo(config.champion_rating),
@@ -201,7 +201,7 @@ def _format_configs(status: StatusView, width: int | None) -> Block:
             )
             for config in configs
         ),
-        right=("GAMES", "SPEED", "GEN"),
+        right=("GAMES", "GAMES/H", "GEN"),
         width=width,
     )
 
@@ -262,22 +262,22 @@ def _format_running(items: list[WorkView], names: Mapping[str, str], width: int 
 
 def _format_nodes(status: StatusView, names: Mapping[str, str]) -> Block:
     return format_table(
-        ("NODE", "RAFT", "SLOTS", "SPEED", "CPU", "MEMORY", "DISK FREE", "VERSION", "STATUS"),
+        ("NODE", "RAFT", "SLOTS", "GAMES/H", "CPU", "MEMORY", "DISK FREE", "VERSION", "STATUS"),
         (
             (
                 names[node.id],
                 format_raft_role(status, node),
                 f"{text.count(node.slots_busy)}/{text.count(node.slots)}",
-                text.rate(node.games_per_s),
+                text.hourly(node.games_per_s),
                 text.percent(node.cpu_percent),
                 text.percent(node.memory_percent),
                 text.size(node.disk_free_bytes),
                 node.version or text.UNKNOWN,
-                format_conditions(node) or "healthy",
+                format_conditions(status, node) or "healthy",
             )
             for node in sort_nodes(status)
         ),
-        right=("SLOTS", "SPEED", "CPU", "MEMORY", "DISK FREE"),
+        right=("SLOTS", "GAMES/H", "CPU", "MEMORY", "DISK FREE"),
     )
 
 

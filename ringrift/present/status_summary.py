@@ -10,6 +10,7 @@ from ringrift.present import text
 from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.present.learning import summarize_learning
 from ringrift.present.nodes import (
+    count_slots,
     count_up,
     describe_join_request,
     format_conditions,
@@ -32,12 +33,13 @@ class Topic(NamedTuple):
     facts: list[str]
 
 
-def format_verdict(status: StatusView) -> str:
-    """Format the cluster's overall state and name the node that reported it."""
+def format_summary(status: StatusView) -> str:
+    """Format the contents of the dashboard's header, with which `status` and `health` begin."""
     parts = ["  ".join(verdict.text for verdict in summarize_health(status))]
     if status.health is not None and status.health.score is not None:
-        parts.append(f"health {text.health(status.health)}/100")
-    parts.append(f"from {status.name} ({status.profile}), up {text.age(status.uptime_s)}")
+        parts.append(f"health {text.health(status.health)}")
+    parts.append(f"{count_up(status)}/{len(status.nodes)} nodes")
+    parts.append(f"{text.hourly(get_games_per_s(status))} games/h")
     return " · ".join(parts)
 
 
@@ -48,7 +50,6 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
         Topic("Nodes", list(_describe_nodes(status, names))),
         Topic("Joining", [describe_join_request(each) for each in status.join_requests or ()]),
         Topic(get_upgrade_label(status), describe_upgrade(status)),
-        Topic("Self-play", list(_describe_throughput(status))),
         Topic("Learning", summarize_learning(status)),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
@@ -62,7 +63,12 @@ def sort_nodes(status: StatusView) -> list[NodeView]:
     """Order the nodes by urgency: unreachable, unhealthy, then healthy, with voters first."""
     return sorted(
         status.nodes,
-        key=lambda node: (is_up(node), not list_conditions(node), not node.votes, node.name),
+        key=lambda node: (
+            is_up(node),
+            not list_conditions(status, node),
+            not node.votes,
+            node.name,
+        ),
     )
 
 
@@ -72,30 +78,25 @@ def _describe_leadership(status: StatusView, names: Mapping[str, str]) -> Iterat
     up = count_up(status, voters=True)
     yield f"{up}/{len(status.voters)} voters up, quorum is {count_quorum(len(status.voters))}"
     yield f"term {status.term}"
+    yield f"reported by {status.name} ({status.profile}), up {text.age(status.uptime_s)}"
 
 
 def _describe_nodes(status: StatusView, names: Mapping[str, str]) -> Iterator[str]:
     yield f"{count_up(status)}/{len(status.nodes)} up"
-    unusual = [node for node in sort_nodes(status) if list_conditions(node)]
+    unusual = [node for node in sort_nodes(status) if list_conditions(status, node)]
     if len(unusual) > MAX_NODES_WITHOUT_TOTALS:
-        totals = Counter(map(_classify_node, unusual))
+        totals = Counter(_classify_node(status, node) for node in unusual)
         yield ", ".join(f"{count} {category}" for category, count in totals.items())
     for node in unusual:
-        yield f"{names[node.id]}: {format_conditions(node)}"
+        yield f"{names[node.id]}: {format_conditions(status, node)}"
     if cost := describe_cost(status):
         yield cost
 
 
-def _classify_node(node: NodeView) -> str:
+def _classify_node(status: StatusView, node: NodeView) -> str:
     """Describe a node that has conditions in one word."""
-    kinds = [condition.kind for condition in list_conditions(node)]
+    kinds = [condition.kind for condition in list_conditions(status, node)]
     return kinds[0] if not is_up(node) or kinds == [node.mode] else "unhealthy"
-
-
-def _describe_throughput(status: StatusView) -> Iterator[str]:
-    speed = get_games_per_s(status)
-    yield "speed not measured yet" if speed is None else text.rate(speed, " games")
-    yield f"{plural(sum(config.games for config in status.configs), 'game')} in total"
 
 
 def _describe_queue(status: StatusView) -> Iterator[str]:
@@ -104,11 +105,10 @@ def _describe_queue(status: StatusView) -> Iterator[str]:
     yield f"{counts.get('pending', 0):,} pending"
     if failed := counts.get("failed"):
         yield f"{failed:,} failed"
-    usable = (node for node in status.nodes if is_up(node) and node.mode != "drained")
-    workers = [node for node in usable if node.slots and node.kinds != ()]
-    if workers and all(node.slots_busy is not None for node in workers):
-        busy = sum(node.slots_busy or 0 for node in workers)
-        yield f"{busy:,}/{sum(node.slots or 0 for node in workers):,} slots in use"
+    busy, slots = count_slots(status)
+    if slots and busy is not None:
+        yield f"{busy:,}/{slots:,} slots in use"
+    yield f"{plural(sum(config.games for config in status.configs), 'game')} in total"
 
 
 def _describe_pending(status: StatusView) -> Iterator[str]:

@@ -67,15 +67,14 @@ def _draw_summary(data: ClusterData, width: int) -> Line:
         return fit(join(" ", badge, " ", bad("Showing old data. "), data.disconnected), width)
     first, *others = summarize_health(status)
     verdict = join(" ", Span(f" {first.text} ", theme.BADGES[first.level]))
-    verdict += [warn(f" {other.text}") for other in others]
+    verdict += [(dim if it.level == "note" else warn)(f"  {it.text}") for it in others]
     health = text.health(status.health)
     is_degraded = any(map(is_unreachable, status.nodes))
     nodes = join(
         (bad if is_degraded else strong)(f"{count_up(status)}"), f"/{len(status.nodes)} nodes"
     )
     voters = [format_voter_symbol(data, voter) for voter in status.voters]
-    speed = get_games_per_s(status)
-    short_speed = text.UNKNOWN if speed is None else text.abbreviate(3600 * speed)
+    speed = join(strong(text.hourly(get_games_per_s(status))), " games/h")
     clock = text.time_of_day(status.at)
     via = warn(f"via {data.get_name(status.node_id)} ") if data.failed_over else ""
     layouts: list[tuple[list[Content], Line]] = [
@@ -84,15 +83,15 @@ def _draw_summary(data: ClusterData, width: int) -> Line:
                 join("health ", (strong if first.level == "good" else warn)(health)),
                 nodes,
                 join(voters, " ", describe_quorum(data)),
-                join(strong(text.hourly(speed)), " games/h"),
+                speed,
             ],
             join(good("◉"), dim(f" live {clock} ")),
         ),
         (
-            [join("health ", strong(health)), nodes, voters, join(strong(short_speed), " games/h")],
+            [join("health ", strong(health)), nodes, voters, speed],
             join(via or dim(f"{clock[:5]} ")),
         ),
-        ([nodes, voters, join(strong(short_speed), "/h")], join(via or dim(f"{clock[:5]} "))),
+        ([nodes, voters, speed], join(via or dim(f"{clock[:5]} "))),
     ]
     line: Line = []
     for (parts, right), gap in zip(layouts, ("   ", "  ", "  "), strict=True):

@@ -10,7 +10,7 @@ from typing import Any, Final
 from ringrift.base.writing import atomic_write
 from ringrift.client import Address, AsyncClient, Client, ClientError
 from ringrift.connection import Warn
-from ringrift.present.problems import summarize_health
+from ringrift.present.status_summary import format_summary
 from ringrift.tui import queries
 from ringrift.tui.connection import Connection
 from ringrift.tui.draw.lines import fit, to_plain
@@ -106,8 +106,7 @@ async def render_text(client: AsyncClient, screen: ScreenName, width: int) -> st
                 results[query] = await query.fetch(client, None)
             except ClientError as error:
                 errors[query] = str(error)
-    verdict = "  ".join(part.text for part in summarize_health(status))
-    heading = f"{verdict}  ringrift {status.version} on {status.name}"
+    heading = f"{format_summary(status)} · ringrift {status.version} on {status.name}"
     body = "\n".join(
         to_plain(fit(line, width)).rstrip() for line in [*draw_join_banner(data), *lines]
     )

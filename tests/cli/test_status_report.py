@@ -100,7 +100,7 @@ def test_full_report_omits_nothing() -> None:
 def test_lost_quorum_and_unknown_speed_are_not_shown_as_normal() -> None:
     status = change(dashboard.STATUS, voter_quorum_ok=False, configs=(dashboard.NEW,))
     report = "\n".join(format_screen(status, 80, 23))
-    assert "no leader" in report and "games/s" not in report
+    assert "no leader" in report and "– games/h" in report
 
 
 def test_table_aligns_wide_characters_and_removes_control_codes() -> None:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from ringrift.cli.health import format_health_score
 from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
+from ringrift.present.status_report import format_screen
 from ringrift.wire.views import CircuitView, PromotionTestView
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import SyntheticCluster
@@ -72,6 +73,11 @@ def test_lost_node_is_one_row_of_breakers(fleet, size):
     text = PureDashboard(fleet, "health", size).text
     assert text.count("42 open on 21 nodes") == 1
     assert "link to" not in text and "CUDA out of memory" in text
+
+
+def test_breaker_for_a_lost_node_does_not_make_its_peers_unhealthy(fleet):
+    report = "\n".join(format_screen(fleet.status(), 200, 40))
+    assert "21/22 up" in report and "unhealthy" not in report
 
 
 def test_capped_score_says_so(fleet):

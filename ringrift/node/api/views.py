@@ -318,6 +318,7 @@ def build_status_view(
         upgrade=build_upgrade_view(state, observed),
         cost=fleet.cost,
         join_requests=list_join_requests(voters, observed.reports),
+        standalone=state.members.is_open and len(nodes) == 1,
     )
     own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from ringrift.base.format import plural
 from ringrift.present import text
-from ringrift.present.nodes import is_up
+from ringrift.present.nodes import find_lost_peer
 from ringrift.present.problems import format_retry, format_tier
 from ringrift.tui.draw.lines import Content, Line, Span, bad, dim, join, separate, strong, warn
 from ringrift.tui.draw.table import Column, Folding, Table
@@ -39,12 +39,6 @@ def _describe_fold(data: ClusterData, node: str, listed: int, total: int, state:
     return dim(f"+ {max(total, listed):,} {state}{elsewhere}")
 
 
-def _find_lost_peer(data: ClusterData, circuit: CircuitView) -> str | None:
-    """Return the unreachable node that a breaker such as `link to n-1` protects against."""
-    peer = data.nodes.get(circuit.name.rpartition(" ")[2])
-    return peer.id if peer is not None and not is_up(peer) else None
-
-
 def build_circuit_table(
     data: ClusterData,
     rows: Sequence[NodeCircuit],
@@ -63,7 +57,7 @@ def build_circuit_table(
     def group(row: NodeCircuit) -> str | None:
         if row.view.state == "closed":
             return "closed"
-        return _find_lost_peer(data, row.view) if show_node else None
+        return find_lost_peer(data.status, row.view) if show_node else None
 
     def summarize(hidden: Sequence[NodeCircuit]) -> Content:
         first = hidden[0]

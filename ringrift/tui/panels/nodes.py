@@ -6,7 +6,7 @@ from ringrift.base.format import plural
 from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.fleet import describe_upgrade, format_price, get_upgrade_label
-from ringrift.present.nodes import count_up, is_up, list_conditions
+from ringrift.present.nodes import count_slots, count_up, is_up, list_conditions
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Line,
@@ -31,6 +31,7 @@ _CONDITION_SYMBOLS: Final = {
     "restarting": accent("◌"),
     "unreachable": bad("✗"),
     "unknown": warn("?"),
+    "never started": warn("○"),
     "quarantined": bad("▲"),
     "draining": warn("◐"),
     "drained": warn("‖"),
@@ -85,7 +86,7 @@ def describe_quorum(data: ClusterData) -> Span:
 
 def format_node_state(data: ClusterData, node: NodeView) -> Span:
     """Return the most important fact about a node's state."""
-    for condition in list_conditions(node):
+    for condition in list_conditions(data.status, node):
         if (symbol := _CONDITION_SYMBOLS.get(condition.kind)) is not None:
             return Span(f"{symbol.text} {condition.text}", symbol.style)
     if (problem := data.worst_problems.get(node.id)) is not None:
@@ -165,13 +166,12 @@ def summarize_capacity(data: ClusterData) -> Line:
     """Total the GPUs and slots of the live nodes."""
     nodes = [node for node in data.status.nodes if node.alive]
     gpus = [busy for node in nodes for busy in node.gpus_busy_percent]
-    slots = [node for node in nodes if node.slots]
-    busy, total = sum(n.slots_busy or 0 for n in slots), sum(n.slots or 0 for n in slots)
+    busy, slots = count_slots(data.status)
     cores = sum(node.cores or 0 for node in nodes)
     return separate(
         [
             join(f"{len(gpus)}", dim(f" GPUs at {sum(gpus) / len(gpus):.0f} %")) if gpus else "",
             join(f"{cores:,}", dim(" cores")) if cores else "",
-            join(f"{busy:,}", dim(f" of {total:,} slots")) if slots else "",
+            join(text.count(busy), dim(f" of {slots:,} slots")) if slots else "",
         ]
     )

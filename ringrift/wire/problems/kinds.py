@@ -101,6 +101,18 @@ NODE_AWAY = _node(
     blocks_work=True,
     check="voters",
 )
+NEVER_STARTED = _node(
+    "never_started",
+    "warning",
+    "{name} never started",
+    "A machine has joined, but its node has not made contact. Ephemeral nodes are exempt.",
+    effect="it does no work",
+    fix=(
+        FixStep("Run `ringrift node` on {name}, and read its output if it exits"),
+        FixStep("If it joined by mistake, revoke it", ("operator", "revoke", "{name}"), voter=True),
+    ),
+    report_after_s=60.0,
+)
 NODE_FLAPS = _node(
     "node_flaps",
     "warning",

@@ -109,6 +109,7 @@ class StatusView(View, frozen=True):
         election_percentiles_s: `p50`, `p95` and `p99` of `election_s` over the last 100 elections
             since this node started, or None if it has observed none.
         join_requests: The machines that are waiting to be admitted, oldest first.
+        standalone: Whether this node runs alone, and no other machine can join it.
     """
 
     at: float
@@ -167,3 +168,4 @@ class StatusView(View, frozen=True):
     cost: CostView | None = None
     election_percentiles_s: dict[str, float] | None = None
     join_requests: tuple[JoinRequestView, ...] | None = None
+    standalone: bool | None = None

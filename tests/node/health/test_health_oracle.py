@@ -6,7 +6,6 @@ predicts whether the cluster can commit, generate games, train and evaluate.
 
 import random
 from dataclasses import dataclass, field
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.present.problems import summarize_health
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
+from tests.support import dashboard
 from tests.support.node.health.observations import observed
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -192,10 +192,10 @@ class Scenario:
 
 def get_verdict(found: Problems, health: HealthView) -> str:
     """Return the dashboard's health summary."""
-    status = SimpleNamespace(
-        problems=found, health=health, voter_quorum_ok=True, readiness="ready", healthy=True
+    status = dashboard.change(
+        dashboard.STATUS, problems=found, health=health, readiness="ready", healthy=True
     )
-    return summarize_health(status)[0].text  # type: ignore[arg-type]
+    return summarize_health(status)[0].text
 
 
 def find_causes(found: Problems, title: str) -> list[str]:

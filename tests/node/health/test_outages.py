@@ -10,9 +10,10 @@ from ringrift.cli import health as command
 from ringrift.node.health.host import cpu_percent
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
+from ringrift.node.state.members import Member, Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.present.problems import summarize_health
+from ringrift.present.status_summary import format_summary
 from ringrift.tui.panels.configs import STAGES, get_stage_age
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
@@ -204,3 +205,14 @@ def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
     before = {"user": 1.0, "guest": 0.0, "idle": 1.0}
     assert cpu_percent(before, before) is None
     assert cpu_percent(before, {"user": 4.0, "guest": 2.0, "idle": 2.0}) == 75.0
+
+
+@pytest.mark.parametrize("ephemeral", [False, True])
+def test_member_that_never_started_is_named_after_a_minute(ephemeral: bool) -> None:
+    monitor = Monitor()
+    rows = monitor.ledger.state.members.rows
+    rows["g"] = Member(id="g", name="ghost", role="node", ephemeral=ephemeral)
+    status = monitor.run()
+    assert not status.problems and format_summary(status).startswith("○ 1 never started")
+    named = [problem.what for problem in monitor.run(60).problems]
+    assert named == ([] if ephemeral else ["ghost never started"])

@@ -1,4 +1,4 @@
-"""Report unreachable and flapping nodes while the cluster has a quorum."""
+"""Report unreachable, flapping and never-started nodes while the cluster has a quorum."""
 
 from collections.abc import Iterator
 
@@ -23,6 +23,9 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
     if not scan.missing_nodes:
         yield from _detect_stranded_files(scan)
     for row in scan.state.members.nodes():
+        if row.boot_record is None and not row.expires and not scan.observed.is_alive(row.id):
+            because = "it joined the cluster, but its node has not made contact"
+            yield kinds.NEVER_STARTED.build(because, row.id, scan.names[row.id])
         outages = scan.outages.get(row.id, 0)
         if outages >= FLAP_COUNT and row.boot_record is not None and not row.expires:
             because = f"it was unreachable {outages} times within an hour"
