@@ -131,7 +131,7 @@ def suggest_commands(typed: str, frame: Frame) -> list[Suggestion]:
     command, space, rest = typed.lstrip().partition(" ")
     command, data = command.lower(), frame.data
     if not space:
-        found = [each for each in _list_commands(data) if command in each.command]
+        found = [each for each in _list_commands(data) if _is_completion(each.command, command)]
         found.sort(key=lambda each: (each.command != command, not each.command.startswith(command)))
         return found
     action = ACTIONS_BY_COMMAND.get(command)
@@ -146,6 +146,12 @@ def suggest_commands(typed: str, frame: Frame) -> list[Suggestion]:
     matches = sorted((name for name in names if last in name), key=lambda name: name != last)
     prefix = " ".join([command, *earlier.split()])
     return [Suggestion(f"{prefix} {name}", "") for name in matches[:MAX_SUGGESTIONS]]
+
+
+def _is_completion(command: str, typed: str) -> bool:
+    """Match any part of a command, but only the start of a dangerous one, which Enter would run."""
+    action = ACTIONS_BY_COMMAND.get(command)
+    return command.startswith(typed) if action and action.dangerous else typed in command
 
 
 def _list_commands(data: ClusterData) -> Iterator[Suggestion]:

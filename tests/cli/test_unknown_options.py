@@ -1,13 +1,15 @@
 """Every command reports an unknown option as one."""
 
+import re
 import tempfile
 from collections.abc import Iterator
 
 import pytest
 from cyclopts import App
 
+from ringrift.base.errors import UserError
 from ringrift.cli.main import build_parser
-from ringrift.cli.shared.unknown_commands import SYNONYMS
+from ringrift.cli.shared.unknown_commands import SYNONYMS, reject_unknown_command
 from ringrift.cli.shared.unknown_options import reject_unknown_options
 from tests.support.cli import ringrift
 
@@ -86,6 +88,15 @@ def test_unknown_command_is_reported_before_its_options(typed, meant):
     assert result.returncode == 2
     assert result.stderr.startswith("Unknown command")
     assert f"`ringrift {meant}`" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "typed", ["train", "drian", "stpo", "top", "restrat", "games dorp", "fleet destory", "revok"]
+)
+def test_mistyped_command_never_suggests_a_destructive_one(typed):
+    with pytest.raises(UserError) as raised:
+        reject_unknown_command(build_parser(), typed.split())
+    assert not re.search("drain|stop|restart|restore|drop|destroy|revoke", str(raised.value))
 
 
 def test_synonyms_lead_to_commands():

@@ -252,3 +252,8 @@ def test_suggestions_complete_commands_and_applicable_names(cluster):
         "drain kiln forge"
     ]
     assert [each.command for each in suggest_commands("retry ", frame)] == ["retry #1"]
+
+
+def test_mistyped_command_is_not_completed_to_a_dangerous_one(cluster):
+    frame = PureDashboard(cluster).session.frame
+    assert [each.command for each in suggest_commands("rain", frame)] == ["undrain", "train"]

@@ -15,6 +15,7 @@ SYNONYMS: Final = {
     "voters": "operator raft list",
     "dashboard": "tui",
     "start": "up",
+    "train": "up",
     "approve": "admit",
     "deny": "admit CODE --deny",
     "revoke": "operator revoke",
@@ -24,6 +25,13 @@ SYNONYMS: Final = {
     "version": "--version",
 }
 """Words from the dashboard and from similar tools, whose spelling does not lead to the command."""
+DESTRUCTIVE_WORDS: Final = frozenset(
+    {
+        *("cancel", "deny", "destroy", "drain", "drop", "leave", "pause", "prune", "recover"),
+        *("remove", "restart", "restore", "revoke", "rollback", "stop", "uninstall", "unset"),
+    }
+)
+"""Commands that stop or delete something. A wrong guess would do harm, so none is suggested."""
 
 
 def reject_unknown_command(parser: App, arguments: Sequence[str]) -> None:
@@ -36,7 +44,8 @@ def reject_unknown_command(parser: App, arguments: Sequence[str]) -> None:
     prefix = " ".join(["ringrift", *words])
     known = {name: name for name in names} | ({} if words else SYNONYMS)
     typed = rest[0].lower()
-    similar = [typed] if typed in known else difflib.get_close_matches(typed, known, cutoff=0.7)
+    harmless = sorted(known.keys() - DESTRUCTIVE_WORDS)
+    similar = [typed] if typed in known else difflib.get_close_matches(typed, harmless, cutoff=0.7)
     hint = f"Run `{prefix} --help` to list the commands."
     if similar:
         commands = dict.fromkeys(f"`{prefix} {known[name]}`" for name in similar)
