@@ -13,6 +13,8 @@ from ringrift.tui.state import ClusterData
 from ringrift.wire.setting_names import display_name
 
 MAX_SUGGESTIONS: Final = 40
+ALL: Final = "all"
+_COMMANDS_FOR_ALL: Final = ("pause", "resume")
 _NOUNS: Final = {
     "work": "work item",
     "config": "game configuration",
@@ -110,6 +112,10 @@ def _parse_action(action: Action, rest: str, frame: Frame) -> RunAction:
     names = rest.split()
     if action.subject == "model" and len(names) > 1 and names[0] in data.configs:
         del names[0]  # The form that `ringrift promote` accepts.
+    if names == [ALL] and action.command in _COMMANDS_FOR_ALL:
+        names = [name for name in data.configs if action.applies(data, name)]
+        if not names:
+            raise CommandError(f"{action.command} does not apply to any game configuration.")
     if names and action.subject in ("", "problem"):
         raise CommandError(f"{action.command} takes no name.")
     subjects = [_resolve(data, action.subject, name) for name in names]
@@ -140,6 +146,7 @@ def suggest_commands(typed: str, frame: Frame) -> list[Suggestion]:
     elif action is not None:
         known = _list_names(data, action.subject).items()
         names = [name for name, key in known if data.access.actions and action.applies(data, key)]
+        names += [ALL] if names and command in _COMMANDS_FOR_ALL else []
     else:
         return []
     earlier, _, last = rest.rpartition(" ")

@@ -257,3 +257,12 @@ def test_suggestions_complete_commands_and_applicable_names(cluster):
 def test_mistyped_command_is_not_completed_to_a_dangerous_one(cluster):
     frame = PureDashboard(cluster).session.frame
     assert [each.command for each in suggest_commands("rain", frame)] == ["undrain", "train"]
+
+
+def test_pause_all_selects_every_active_configuration(cluster):
+    frame = PureDashboard(cluster).session.frame
+    assert parse_command("pause all", frame).subjects == list(frame.data.configs)
+    assert "pause all" in [each.command for each in suggest_commands("pause a", frame)]
+    for typed, error in (("resume all", "does not apply"), ("rollback all", "Unknown")):
+        with pytest.raises(CommandError, match=error):
+            parse_command(typed, frame)
