@@ -8,7 +8,7 @@ from ringrift.base.text import normalize_input
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
 from ringrift.play.advisors import Advice, Advisor, Job, Question
-from ringrift.play.labels import expand_labels
+from ringrift.play.labels import expand_labels, list_columns
 from ringrift.play.move_text import extract_cells, match_moves
 from ringrift.play.narration import label_move
 from ringrift.play.new_game import NewGameForm, OpenBuiltin, create_branch, create_rematch
@@ -20,12 +20,22 @@ from ringrift.play.selection import ARROW_OFFSETS, Selection
 from ringrift.play.session import NO, NOT_YOUR_TURN, YES, Session
 from ringrift.play.turns import list_recent_turns
 from ringrift.play.viewport import Viewport
+from ringrift.train.base.boards import is_large_board
 from ringrift.tui.draw.lines import Link
 
 TURN_DELAY_S = 0.7
 MOVE_DELAY_S = 0.35
 MAX_INPUT_LENGTH = 8192
 """Enough for a move that lists every cell of the largest board."""
+_COLUMN_COMMANDS = {
+    "h": "get a hint",
+    "n": "start a new game",
+    "q": "quit",
+    "u": "undo",
+    "v": "review the game",
+    "w": "hide or show the win estimate",
+}
+"""The immediate commands whose keys are also columns of a large board."""
 
 
 def refuse_builtin(config: str) -> Advisor:
@@ -111,11 +121,21 @@ class Controller:
                 return "Enter discards this game."
             name = "" if name.lower() in YES else name
             question = "Save first? "
+        if name is None and self._needs_enter(self.input):
+            return f"Press Enter to {_COLUMN_COMMANDS[self.input]}, or type a row number."
         if name is None:
             return "Press Enter to resign." if self.input == "r" else ""
         if name:
             return f"{question}Enter saves to {name}"
         return f"{question}Enter saves to {session.suggest_file()}, or type another name."
+
+    def _needs_enter(self, key: str) -> bool:
+        """Return whether a command's key could also begin a cell, such as `w13`."""
+        session = self.session
+        # A cell can be typed ahead, while the computer moves.
+        takes_moves = self.shows_game and not session.is_spectating and bool(session.legal)
+        is_column = key in _COLUMN_COMMANDS and key in list_columns(self.board)
+        return takes_moves and is_column and is_large_board(session.game.config)
 
     @property
     def is_typing(self) -> bool:
@@ -205,10 +225,10 @@ class Controller:
             self._handle_form_key(self.form, name)
         elif name == "?":
             self.help_page = 0
-        elif name == "q":
-            self._leave(None)
-        elif name == "n":
-            self.form = NewGameForm(self.session)
+        elif self._needs_enter(name):
+            self.input = name
+        elif name in ("n", "q"):
+            self._submit(name)
         elif name.startswith("shift-"):
             self.viewport.scroll(*ARROW_OFFSETS.get(name.removeprefix("shift-"), (0, 0)))
         elif self.review is not None:
@@ -220,6 +240,8 @@ class Controller:
     def handle_click(self, link: Link) -> None:
         if link.kind == "key":
             self.handle_key(link.key)
+            if self.input == link.key and self._needs_enter(link.key):
+                self.handle_key("enter")
         elif link.kind == "answer" and self.session.asking_for_file:
             self._answer_save_prompt(link.key)
         elif self.is_typing:
@@ -350,7 +372,8 @@ class Controller:
         typed = (self.input + text)[:MAX_INPUT_LENGTH]
         # Pasted text such as "some words" is not a press of the save key.
         may_save = bool(self.input) and not self.session.asking_for_file
-        self.input = separate_file_name(typed) if may_save else typed
+        is_cell = typed[1:2].isdecimal() and "s" in list_columns(self.board)
+        self.input = separate_file_name(typed) if may_save and not is_cell else typed
 
     def _submit(self, line: str) -> None:
         session = self.session
@@ -360,6 +383,10 @@ class Controller:
             (self.message,) = session.run_command(f"s {name or session.suggest_file()}")
         elif normalize_input(line).strip().lower() == "q":
             self._leave(None)
+        elif line == "n":
+            self.form = NewGameForm(session)
+        elif line == "v":
+            self._open_review()
         else:
             self._run_command(expand_labels(self.board, line))
 

@@ -24,6 +24,12 @@ def label_cells(board: str) -> dict[str, str]:
     }
 
 
+@cache
+def list_columns(board: str) -> frozenset[str]:
+    """Return a board's column letters in lower case."""
+    return frozenset(label[0].lower() for label in label_cells(board).values())
+
+
 def expand_labels(board: str, typed: str) -> str:
     """Replace the labels in a typed move, such as `e2 e4` or `e2e4`, with cell names."""
     cells = {label: cell for cell, label in label_cells(board).items()}

@@ -15,7 +15,7 @@ from ringrift.play.draw.screen import draw_screen
 from ringrift.play.labels import label_cells
 from ringrift.play.line_mode import run_line_mode
 from ringrift.play.position import Position
-from ringrift.tui.draw.lines import measure
+from ringrift.tui.draw.lines import Link, measure
 from tests.support.paths import ROOT
 from tests.support.play import (
     BOARDS,
@@ -73,6 +73,30 @@ def test_labels_can_be_typed_even_in_the_hint_keys_column() -> None:
     assert view.session.moves == ("place_ring 7,4 2", "move_stack 7,4 4,4")
     press(view, "u")
     assert view.message == "Undone: Move H4 → E4"
+
+
+@pytest.mark.parametrize("column", "HNQSUVW")
+def test_lower_case_cell_on_a_large_board_runs_no_command(column, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    view = Controller(new_session("hexagonal_2p", "human", "human"))
+    labels = label_cells(view.board)
+    cell = next(cell for cell in labels if labels[cell][0] == column)
+    press(view, *f"{labels[cell].lower()} 1")
+    assert not view.session.hinted and not view.message
+    press(view, "enter")
+    assert view.session.moves == (f"place_ring {cell} 1",) and not list(tmp_path.iterdir())
+
+
+def test_column_key_runs_its_command_after_enter_or_a_click() -> None:
+    view = Controller(new_session("square19_2p", "human", "human"))
+    press(view, *"e4 1", "enter", "n")
+    assert view.form is None and "new game" in view.input_notice
+    press(view, "enter")
+    assert view.form is not None
+    press(view, "esc", "u")  # This board has no column U.
+    assert not view.session.moves
+    view.handle_click(Link("key", "q"))
+    assert view.session.left
 
 
 def test_board_is_readable_without_color() -> None:
