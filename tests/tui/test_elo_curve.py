@@ -11,6 +11,7 @@ from benchmarks.experiments.curves import CurveRun
 from ringrift.node.health.learning_verdict import add_learning_verdict, classify_trend
 from ringrift.node.pipeline.models import ratings
 from ringrift.node.pipeline.training import retirement
+from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
@@ -185,3 +186,18 @@ def test_gpu_track_and_cpu_champion_have_their_own_lines():
     cluster._models = replace(view, models=models)
     screen = PureDashboard(cluster, "models", (160, 50)).text
     assert all(label in screen for label in ("─ main", "─ gpu", "╌ CPU champion"))
+
+
+def test_clock_set_before_the_run_does_not_move_a_point():
+    registry = ratings.snapshot_registry(simulate(150).state, {})
+    early, late = (build_curve(ratings.build_models_view(registry, at)) for at in (0, 2**42))
+    assert early == late and len({point.at for point in early}) == len(early)
+
+
+def test_rollback_does_not_erase_a_promotion():
+    run = simulate.__wrapped__(150, 4)
+    champion = run.state.configs.rows[run.config].champion
+    run.ledger.do(RollBack(config=run.config, champion=champion, reason="test", by="n"))
+    assert run.state.models.rows[champion].rolled_back
+    view = ratings.build_models_view(ratings.snapshot_registry(run.state, {}), 0)
+    assert next(point for point in build_curve(view) if point.sha256 == champion).promoted

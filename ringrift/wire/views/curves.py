@@ -54,19 +54,22 @@ def build_curve(view: ModelsView, config: str | None = None) -> list[CurvePoint]
         if rating.elo is None or rating.margin is None or model.rating.elo is None:
             continue
         trend = view.trends.get(model.config)
+        at = model.published_at
+        if at is None and model.age_s is not None:
+            at = round(view.at - model.age_s, 3)
         point = CurvePoint(
             config=model.config,
             track=model.track or "main",
             generation=model.generation,
             sha256=model.sha256,
-            at=None if model.age_s is None else round(view.at - model.age_s, 3),
+            at=at,
             games=games[model.config],
             compute_hours=None if model.compute_s is None else model.compute_s / 3600,
             elo=rating.elo,
             low=rating.elo - rating.margin,
             high=rating.elo + rating.margin,
             raw_elo=model.rating.elo,
-            promoted=model.was_champion,
+            promoted=model.was_champion or model.held_title,
             trained=model.training is not None,
             builtin_elo=trend.builtin.elo if trend and trend.builtin else None,
         )

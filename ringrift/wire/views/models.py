@@ -252,6 +252,9 @@ class ModelView(View, frozen=True):
         compute_s: The configuration's estimated slot time up to this model, if known.
         smoothed: Its point on the Elo curve, which also uses the ratings of its neighbors.
         champion_gap_error: For a recent champion, the standard error of the current one's lead.
+        published_at: When it was published, in Unix seconds. None from older nodes.
+        held_title: Whether a title's history or this node's events record it as a holder. Unlike
+            `verdict`, this survives a rollback.
     """
 
     sha256: str
@@ -283,10 +286,12 @@ class ModelView(View, frozen=True):
     compute_s: float | None = None
     smoothed: RatingView | None = None
     champion_gap_error: float | None = None
+    published_at: float | None = None
+    held_title: bool = False
 
     @property
     def was_champion(self) -> bool:
-        """Whether it holds or has held a title."""
+        """Whether it is the champion, or has a promotion that was not rolled back."""
         promoted = self.verdict is not None and self.verdict.decision == "promoted"
         return promoted or self.status == "champion"
 

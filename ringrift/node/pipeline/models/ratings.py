@@ -26,6 +26,7 @@ from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tallies import Tally
+from ringrift.node.state.titles import get_titles
 from ringrift.node.state.work import (
     RATING_PREFIX,
     EqualTimeOutcome,
@@ -76,6 +77,7 @@ class RegistrySnapshot:
         cpu_champions: The hashes of the CPU champions.
         seconds_per_game: The slot time of a self-play game, by configuration, where it is known.
         import_tracks: The track of each imported model, whose row does not record one.
+        title_holders: The current, former and rolled-back holders that the titles remember.
     """
 
     models: dict[str, tuple[Model, ...]]
@@ -88,6 +90,7 @@ class RegistrySnapshot:
     cpu_champions: frozenset[str] = frozenset()
     seconds_per_game: Mapping[str, float] = field(default_factory=dict[str, float])
     import_tracks: Mapping[str, str] = field(default_factory=dict[str, str])
+    title_holders: frozenset[str | None] = frozenset()
 
 
 def snapshot_registry(
@@ -109,6 +112,8 @@ def snapshot_registry(
     holders = (find_cpu_champion(state, row) for row in rows)
     cpu_champions = frozenset(model.sha256 for model in holders if model is not None)
     imported = (model for config in models for model in state.models.list_imported(config))
+    titles = (title for config in models for title in get_titles(state.configs, config).values())
+    recorded = (it for title in titles for it in (title.holder, *title.former, *title.rolled_back))
     return RegistrySnapshot(
         models,
         status,
@@ -120,6 +125,7 @@ def snapshot_registry(
         cpu_champions,
         estimate_seconds_per_game(state, models),
         {model.sha256: find_track(state, model) for model in imported},
+        frozenset(recorded),
     )
 
 
@@ -285,6 +291,7 @@ def _add_current_status(
         cpu_champion=model.sha256 in registry.cpu_champions,
         track=registry.import_tracks.get(model.sha256, model.track),
         compute_s=compute_s,
+        held_title=bool(promoted) or model.sha256 in registry.title_holders,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         promoted_s=tuple([max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted]),
     )
@@ -304,6 +311,7 @@ def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView |
         status=registry.status[model.sha256],
         games_seen=model.games_seen,
         age_s=None,
+        published_at=model.at_ms / 1000,
         rating=UNRATED,
         matches=tuple(matches),
         verdict=None,
