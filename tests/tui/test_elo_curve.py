@@ -15,8 +15,11 @@ from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
+from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.wire.views import GainView, StageAgeView, TrendView
 from ringrift.wire.views.curves import build_curve
+from tests.support.node.api.views import make_status, start_from_builtin
+from tests.support.node.state.cluster import CONFIG, sha
 from tests.support.node.state.consumers import reload
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.rated_cluster import RatedCluster
@@ -144,15 +147,17 @@ def test_csv_text_stays_text(text):
     assert (row["track"], row["compute_hours"], row["low"]) == (f"'{text}", "", "-5.0")
 
 
-def test_imported_builtin_model_replaces_the_packaged_rating():
-    registry = ratings.snapshot_registry(simulate(150).state, {})
-    view = ratings.build_models_view(registry, 0, rated=False)
-    first = replace(view.models[0], origin="imported from builtin by n", training=None)
-    fits = ratings.fit_config_ratings(ratings.collect_registry_matches(registry))
-    view = ratings.apply_ratings(replace(view, models=(first, *view.models[1:])), fits, {})
-    trend = view.trends["hex8_2p"]
-    assert trend.builtin == view.models[0].rating
-    assert trend.over_builtin.elo > trend.over_builtin.margin
+@pytest.mark.parametrize("is_current", [True, False])
+def test_only_this_releases_builtin_model_starts_at_its_packaged_rating(is_current):
+    packaged = load_builtin_rating(CONFIG)
+    ledger = start_from_builtin(packaged.sha256 if is_current else sha(1))
+    if not is_current:
+        ledger.record(sha(1), "heuristic-2", 5, 10, 5)
+    (config,) = make_status(ledger).configs
+    lead = config.trend.over_builtin
+    assert config.trend.builtin.elo == pytest.approx(packaged.rating.elo, abs=5)
+    assert config.champion_rating.elo == pytest.approx(config.trend.builtin.elo + lead.elo)
+    assert (lead.elo == 0) == is_current
 
 
 @pytest.mark.extended

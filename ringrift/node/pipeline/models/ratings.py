@@ -8,12 +8,13 @@ are unchanged.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 
 import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.builtin.ladder import BUILTIN_MATCHES_PATH, read_calibration
 from ringrift.engine.config import CONFIGS
 from ringrift.node.pipeline.cluster.costs import estimate_seconds_per_game
 from ringrift.node.pipeline.cluster.tracks import find_track
@@ -254,12 +255,21 @@ def _find_seeds(
 
 def collect_matches(models: Sequence[Model]) -> tuple[Match, ...]:
     """Return the valid matches of a configuration's models, in the order of the models."""
-    return tuple(
-        match
-        for model in models
-        for key, outcome in sorted(model.matches.items())
-        if (match := _to_rated_match(model.sha256, key.removeprefix(RATING_PREFIX), outcome))
-    )
+    matches: list[Match | None] = []
+    for model in models:
+        matches.append(_load_packaged_matches().get((model.config, model.sha256)))
+        for key, outcome in sorted(model.matches.items()):
+            matches.append(_to_rated_match(model.sha256, key.removeprefix(RATING_PREFIX), outcome))
+    return tuple(filter(None, matches))
+
+
+@cache
+def _load_packaged_matches() -> dict[tuple[str, str], Match]:
+    """Return the match that rates each built-in model before it has played in this cluster."""
+    return {
+        (it.config, it.lone): Match.from_histogram(it.lone, it.others, it.histogram)
+        for it in read_calibration(BUILTIN_MATCHES_PATH)
+    }
 
 
 @lru_cache(maxsize=MATCH_CACHE_SIZE)

@@ -7,7 +7,6 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
-from ringrift import builtin
 from ringrift.train.stats.curve import Checkpoint, Estimate, Slope, measure_slope, smooth_ratings
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.train.stats.rating import RatingFit
@@ -15,7 +14,6 @@ from ringrift.wire.views import GainView, ModelView, RatingView, TrendView
 
 MAX_COMPARED_CHAMPIONS: Final = 200
 """More champions than a day has. Their covariance matrix grows with the square."""
-_BUILTIN_ORIGIN: Final = f"imported from {builtin.NAME} by "
 
 
 class _Curve(NamedTuple):
@@ -72,10 +70,9 @@ def _fit_curve(fit: RatingFit, models: Sequence[ModelView]) -> _Curve:
 def _compare_with_builtin(
     config: str, rated: Sequence[ModelView], champion: ModelView | None, fit: RatingFit
 ) -> TrendView:
-    """Use the built-in model that the cluster imported last, or else the packaged rating."""
-    own = next(
-        (it for it in reversed(rated) if (it.origin or "").startswith(_BUILTIN_ORIGIN)), None
-    )
+    """Use the cluster's rating of this release's built-in model, or else the packaged rating."""
+    packaged = load_builtin_rating(config)
+    own = next((it for it in rated if packaged and it.sha256 == packaged.sha256), None)
     if own is None:
         return _compare_with_packaged(config, champion, fit)
     if champion is None:

@@ -3,9 +3,10 @@
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import LoopView, ModelsView, ProgressView, StatusView
-from tests.support.node.state.cluster import Ledger
+from tests.support.node.state.cluster import CONFIG, Ledger
 
 PROCESS = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
 
@@ -41,6 +42,18 @@ def make_observation(
 def make_status(ledger: Ledger, observation: Observation | None = None) -> StatusView:
     models = build_models_view(snapshot_registry(ledger.state, {}), 10_000)
     return build_status_view(ledger.state, models, PROCESS, observation or make_observation(), ())
+
+
+def start_from_builtin(model: str) -> Ledger:
+    """Return a cluster whose champion was imported as the built-in model."""
+    ledger = Ledger.bootstrap()
+    ledger.do(
+        c.ImportNetwork(
+            config=CONFIG, model=model, bytes=1, parent=None, state=None, source="builtin", by="n"
+        )
+    )
+    ledger.do(c.SetChampion(config=CONFIG, model=model, reason="built-in", by="n"))
+    return ledger
 
 
 class FakeViewCache:
