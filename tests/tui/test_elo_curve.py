@@ -1,6 +1,7 @@
 """The Elo curve and its verdict in the dashboard, in `status` and as CSV."""
 
 import csv
+import re
 from functools import cache
 from itertools import pairwise
 
@@ -16,6 +17,8 @@ from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.train.stats.ladder import load_builtin_rating
+from ringrift.tui.draw.band_chart import BandPoint, draw_band_chart
+from ringrift.tui.draw.lines import to_plain
 from ringrift.wire.views import GainView, StageAgeView, TrendView
 from ringrift.wire.views.curves import build_curve
 from tests.support.node.api.views import make_status, start_from_builtin
@@ -47,7 +50,7 @@ def simulate(gain: int, models: int = 12) -> CurveRun:
 def test_dashboard_and_status_give_the_same_verdict(gain, models, idle_s, verdict):
     cluster = RatedCluster(simulate(gain, models), idle_s)
     screen = PureDashboard(cluster, "models", (80, 24)).text
-    assert verdict in screen and "vs built-in" in screen and "╌ built-in" in screen
+    assert verdict in screen and "vs built-in" in screen and re.search("[╌↑↓] built-in", screen)
     assert verdict in "".join(format_screen(cluster.status(), 80, 24))
 
 
@@ -206,3 +209,13 @@ def test_rollback_does_not_erase_a_promotion():
     assert run.state.models.rows[champion].rolled_back
     view = ratings.build_models_view(ratings.snapshot_registry(run.state, {}), 0)
     assert next(point for point in build_curve(view) if point.sha256 == champion).promoted
+
+
+def test_wide_band_and_distant_level_leave_the_chart_to_the_curve():
+    line = [BandPoint(0, 650, 800, 950), BandPoint(1, 700, 1130, 1560)]
+    marks = [(point, ("★", "")) for point in line]
+    chart = draw_band_chart([(line, "")], marks, {("built-in", ""): 1860}, str, (66, 21))
+    rows = [to_plain(row)[6:] for row in chart[:-1]]
+    top, bottom = (number for number, row in enumerate(rows) if "★" in row)
+    assert bottom - top >= len(rows) / 2 and "↑ built-in 1860" in rows[0]
+    assert sum(cell not in " ┈" for row in rows for cell in row) < 0.2 * 60 * len(rows)

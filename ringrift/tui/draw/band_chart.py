@@ -1,7 +1,6 @@
 """Draw lines with confidence bands, marked points and labeled reference levels."""
 
-from collections.abc import Callable, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import floor
 from typing import Final, NamedTuple
 
@@ -19,8 +18,11 @@ from ringrift.tui.draw.lines import Line, dim, join
 Cell = tuple[str, str]
 
 _LEVEL: Final = "╌"
-_BAND: Final = ("·", theme.RULE)
-"""The dots show the band on a terminal without colors."""
+BAND_STYLE: Final = theme.AGE_RAMP[1]
+MAX_BAND_PADDING: Final = 0.25
+"""The most that the band extends the axis on each side, as a fraction of the lines' range."""
+MIN_RANGE: Final = 100.0
+"""The range that a flat line is given, so that its noise does not look like a trend."""
 
 
 class BandPoint(NamedTuple):
@@ -41,10 +43,12 @@ def draw_band_chart(
 ) -> list[Line]:
     """Draw a chart with both axes. Later lines, marks and levels cover earlier ones.
 
+    The lines set the scale. A band is drawn as two dotted edges, which may leave the chart.
+
     Args:
         lines: At least one list of points in ascending order of x, each with its style.
         marks: Symbols for points of the lines.
-        levels: The heights of horizontal lines, by label and style.
+        levels: The heights of horizontal lines, by label and style. A distant one is only named.
         format_tick: Returns the label of an x value, or an empty string to omit it.
         size: The width and height.
     """
@@ -53,8 +57,7 @@ def draw_band_chart(
     points = [point for line, _ in lines for point in line]
     left = min(point.x for point in points)
     right = max(point.x for point in points)
-    low = min([*(point.low for point in points), *levels.values()])
-    high = max([*(point.high for point in points), *levels.values()])
+    low, high = _choose_range(points, levels.values())
     padding = max(0.0, rows - (high - low)) / 2  # One unit per row keeps the ticks whole.
     axis = fit_axis(low - padding, high + padding, rows)
 
@@ -62,34 +65,37 @@ def draw_band_chart(
         return round(((x - left) / (right - left) if right > left else 0.5) * (2 * columns - 1))
 
     def up(y: float) -> int:
-        return max(0, min(4 * rows - 1, floor(4 * (axis.locate(y) + 0.5))))
+        return floor(4 * (axis.locate(y) + 0.5))
 
     labels = {row: f"{tick:.0f}" for row, tick in axis.list_ticks().items()}
     grid: list[list[Cell]] = [
         [("┈" if row in labels else " ", theme.RULE)] * columns for row in range(rows)
     ]
-    band = {
-        (column, row)
-        for line, _ in lines
-        for column, (lower, upper) in _spread_band(line, lambda x: across(x) // 2).items()
-        for row in range(up(lower) // 4, up(upper) // 4 + 1)
-    }
-    for column, row in band:
-        grid[row][column] = _BAND
-    visible = {up(y) // 4: level for level, y in levels.items()}
+
+    def paint(cells: Mapping[tuple[int, int], Cell]) -> None:
+        for (column, row), cell in cells.items():
+            if 0 <= row < rows:
+                grid[row][column] = cell
+
+    for line, _ in lines:
+        lower = [(across(it.x), up(it.low)) for it in line]
+        upper = [(across(it.x), up(it.high)) for it in line]
+        paint(trace_paths([(lower, BAND_STYLE), (upper, BAND_STYLE)], dotted=True))
+    visible = {up(y) // 4: level for level, y in levels.items() if 0 <= up(y) // 4 < rows}
     for row, (_, style) in visible.items():
         grid[row] = [(_LEVEL, style)] * columns
-    paths = (([(across(it.x), up(it.y)) for it in line], style) for line, style in lines)
-    for (column, row), cell in trace_paths(paths).items():
-        grid[row][column] = cell
+    paint(trace_paths(([(across(it.x), up(it.y)) for it in line], style) for line, style in lines))
     for row, (label, style) in visible.items():
         _label_level(grid[row], f" {label} ", style)
-    for point, cell in marks:
-        grid[up(point.y) // 4][across(point.x) // 2] = cell
-    for column, row in band:
-        character, style = grid[row][column]
-        if " on " not in style:
-            grid[row][column] = character, f"{style} on {theme.CURSOR_BACKGROUND}"
+    for (label, style), y in levels.items():
+        # A rising line leaves the top left and the bottom right free.
+        if up(y) // 4 >= rows:
+            note = [(character, style) for character in f"↑ {label} {y:.0f} "[:columns]]
+            grid[-1][: len(note)] = note
+        elif up(y) < 0:
+            note = [(character, style) for character in f" ↓ {label} {y:.0f}"[:columns]]
+            grid[0][-len(note) :] = note
+    paint({(across(point.x) // 2, up(point.y) // 4): cell for point, cell in marks})
     ticks = [(across(x) // 2, format_tick(x)) for x in choose_ticks(left, right, columns // 6)]
     return [
         *(join(dim(f"{labels.get(n, ''):>5} "), merge_cells(grid[n])) for n in range(rows)[::-1]),
@@ -97,16 +103,15 @@ def draw_band_chart(
     ]
 
 
-def _spread_band(
-    line: Sequence[BandPoint], to_column: Callable[[float], int]
-) -> dict[int, tuple[float, float]]:
-    """Return each column's interval: that of its last point, or else an interpolation."""
-    known = {to_column(point.x): (point.low, point.high) for point in line}
-    for (start, one), (end, other) in pairwise(list(known.items())):
-        for column in range(start + 1, end):
-            part = (column - start) / (end - start)
-            known[column] = one[0] + part * (other[0] - one[0]), one[1] + part * (other[1] - one[1])
-    return known
+def _choose_range(points: Sequence[BandPoint], levels: Iterable[float]) -> tuple[float, float]:
+    """Return the range of the lines, extended a little for their bands and for nearby levels."""
+    low = min(point.y for point in points)
+    high = max(point.y for point in points)
+    span = max(high - low, MIN_RANGE)
+    nearby = [y for y in levels if low - span <= y <= high + span]
+    bottom = max(min(point.low for point in points), low - MAX_BAND_PADDING * span)
+    top = min(max(point.high for point in points), high + MAX_BAND_PADDING * span)
+    return min([bottom, *nearby]), max([top, *nearby])
 
 
 def _label_level(row: list[Cell], label: str, style: str) -> None:

@@ -191,6 +191,11 @@ def draw_x_axis(labels: Sequence[tuple[int, str]], width: int) -> Line:
     return [dim(" " * AXIS_WIDTH + axis)]
 
 
+def draw_axis_title(title: str, width: int) -> Line:
+    """Center a title below the horizontal axis of a chart."""
+    return [dim(" " * AXIS_WIDTH + title.center(width - AXIS_WIDTH))]
+
+
 def smooth(points: Sequence[Point]) -> list[Point]:
     """Apply a centered moving average. Its window narrows at the ends, which stay exact."""
     radius = max(1, len(points) // 16) if len(points) > 4 else 0
@@ -259,12 +264,12 @@ def draw_lines(
 
 
 def trace_paths(
-    paths: Iterable[tuple[Sequence[tuple[int, int]], str]],
+    paths: Iterable[tuple[Sequence[tuple[int, int]], str]], *, dotted: bool = False
 ) -> dict[tuple[int, int], tuple[str, str]]:
     """Connect styled paths of braille dots. Return cells by column and row, from the bottom."""
     cells: dict[tuple[int, int], tuple[int, str]] = {}
     for dots, style in paths:
-        for x, y in _connect(dots):
+        for x, y in _connect(dots)[:: 3 if dotted else 1]:
             bits, _ = cells.get((x // 2, y // 4), (0, ""))
             cells[x // 2, y // 4] = bits | _DOTS[x % 2][y % 4], style
     return {place: (chr(_BRAILLE + bits), style) for place, (bits, style) in cells.items()}

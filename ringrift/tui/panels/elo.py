@@ -7,8 +7,8 @@ from ringrift.present import text
 from ringrift.present.learning import describe_learning
 from ringrift.present.model_index import DAY_S, ModelIndex
 from ringrift.tui.draw import theme
-from ringrift.tui.draw.band_chart import BandPoint, Cell, draw_band_chart
-from ringrift.tui.draw.charts import AXIS_WIDTH
+from ringrift.tui.draw.band_chart import BAND_STYLE, BandPoint, Cell, draw_band_chart
+from ringrift.tui.draw.charts import draw_axis_title
 from ringrift.tui.draw.lines import Line, Span, dim, join, measure, panel, rule, separate, wrap
 from ringrift.tui.page import Frame, PageKey
 from ringrift.tui.panels.configs import format_learning
@@ -71,7 +71,7 @@ def draw_elo_panel(
         lambda x: _format_tick(x, axis),
         (width - 1, height - len(head) - 1),
     )
-    return [*head, *chart, join(dim(" " * AXIS_WIDTH + label.center(width - AXIS_WIDTH - 1)))]
+    return [*head, *chart, draw_axis_title(label, width - 1)]
 
 
 def _draw_verdict(data: ClusterData, name: str, width: int) -> list[Line]:
@@ -90,7 +90,7 @@ def _draw_legend(curve: Sequence[CurvePoint], width: int) -> Line:
     entries = [
         Span(f"─ {it}", _TRACK_STYLES.get(it, theme.MUTED)) for it in tracks if len(tracks) > 1
     ]
-    band = Span("95% band", f"{theme.MUTED} on {theme.CURSOR_BACKGROUND}")
+    band = Span("⠒ 95% band", BAND_STYLE)
     entries += [Span("★ promoted", theme.CHAMPION), band, dim("✗ rejected")]
     while entries and measure(separate(entries, "  ")) > width:
         entries.pop()
@@ -142,8 +142,8 @@ def _list_marks(
 
 def _list_levels(models: ModelIndex, config: str, curve: Sequence[CurvePoint]) -> dict[Cell, float]:
     """Return the nearby baselines, a separate CPU champion and the built-in model."""
-    low = min(point.low for point in curve) - 100
-    high = max(point.high for point in curve) + 100
+    low = min(point.elo for point in curve) - 100
+    high = max(point.elo for point in curve) + 100
     levels: dict[Cell, float] = {
         (name, theme.DIM): rating.elo
         for name, rating in models.view.baselines.get(config, {}).items()
