@@ -118,7 +118,7 @@ def test_comparison_prices_the_next_doubling():
 
 def test_curve_rises_on_every_labeled_axis():
     board = PureDashboard(RatedCluster(simulate(150)), "models", (160, 50))
-    for label in ("self-play games", "compute hours", " ago", "generation", "self-play games"):
+    for label in ("self-play games", "compute hours", " since ", "generation", "self-play games"):
         chart = [line[:83] for line in board.text.partition("─ ELO")[2].splitlines()[1:]]
         assert any(label in line for line in chart)
         stars = [line.index("★") for line in chart if "★" in line]
@@ -219,3 +219,12 @@ def test_wide_band_and_distant_level_leave_the_chart_to_the_curve():
     top, bottom = (number for number, row in enumerate(rows) if "★" in row)
     assert bottom - top >= len(rows) / 2 and "↑ built-in 1860" in rows[0]
     assert sum(cell not in " ┈" for row in rows for cell in row) < 0.2 * 60 * len(rows)
+
+
+def test_time_axis_depends_on_the_length_of_a_run_and_not_on_its_age():
+    def draw_axis(idle_s):
+        board = PureDashboard(RatedCluster(simulate(150), idle_s), "models", (160, 50))
+        board.press("x", "x")
+        return [line[:83] for line in board.text.splitlines()[-3:-1]]
+
+    assert draw_axis(0) == draw_axis(9 * 86_400) and " since " in draw_axis(0)[1]

@@ -277,3 +277,7 @@ def test_paused_configuration_still_shows_its_champion():
     cluster.status = lambda: status
     cluster.models = lambda query: models
     assert "FIRST CHAMPION" not in PureDashboard(cluster).text
+
+
+def test_loss_charts_name_their_axes(cluster):
+    assert PureDashboard(cluster, "learning", (160, 50)).text.count("loss by generation") == 2

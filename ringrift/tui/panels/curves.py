@@ -7,6 +7,7 @@ from ringrift.present.models import compute_guessing_loss
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import (
     Series,
+    draw_axis_title,
     draw_lines,
     smooth,
 )
@@ -53,4 +54,6 @@ def draw_loss_panel(
     series = [Series(smooth(validation), theme.AMBER), Series(smooth(training), theme.ACCENT)]
     if reference:
         series.insert(0, Series(smooth(reference), theme.DIM))
-    return [rule(title, width, latest), *draw_lines(series, width - 1, height - 1)]
+    chart = draw_lines(series, width - 1, height - 2)
+    axes = [draw_axis_title("loss by generation", width - 1)] if chart else []
+    return [rule(title, width, latest), *chart, *axes]

@@ -51,7 +51,7 @@ def draw_elo_panel(
     verdict = _draw_verdict(frame.data, config, width)[: height - MIN_CHART_SIZE[1]]
     head = [rule(title, width, _draw_legend(curve, width - len(title) - 6)), *verdict]
     axis = AXES[frame.state.axis]
-    label, positions = _place_points(curve, axis, models.view.at)
+    label, positions = _place_points(curve, axis)
     placed = {
         point: BandPoint(x, point.low, point.elo, point.high)
         for point, x in zip(curve, positions, strict=True)
@@ -97,9 +97,7 @@ def _draw_legend(curve: Sequence[CurvePoint], width: int) -> Line:
     return separate(entries, "  ")
 
 
-def _place_points(
-    curve: Sequence[CurvePoint], axis: str, now: float
-) -> tuple[str, list[float | None]]:
+def _place_points(curve: Sequence[CurvePoint], axis: str) -> tuple[str, list[float | None]]:
     """Return an axis's label and the position of each point, if known."""
     if axis == "games":
         return "self-play games", [point.games for point in curve]
@@ -107,10 +105,13 @@ def _place_points(
         return "compute hours (estimated)", [point.compute_hours for point in curve]
     if axis == "generation":
         return "generation", [point.generation for point in curve]
-    span_s = now - (curve[0].at or now)
+    times = [point.at for point in curve if point.at is not None]
+    start = min(times, default=0.0)
+    length_s = max(times, default=0.0) - start
     units = (("days", DAY_S), ("hours", 3600))
-    unit, unit_s = next((it for it in units if span_s >= 3 * it[1]), ("minutes", 60))
-    return f"{unit} ago", [None if it.at is None else (it.at - now) / unit_s for it in curve]
+    unit, unit_s = next((it for it in units if length_s >= 3 * it[1]), ("minutes", 60))
+    positions = [None if it.at is None else (it.at - start) / unit_s for it in curve]
+    return f"{unit} since {text.moment(start)[:-3]}", positions
 
 
 def _format_tick(x: float, axis: str) -> str:
@@ -119,7 +120,7 @@ def _format_tick(x: float, axis: str) -> str:
     # An abbreviation has two significant digits, and would misplace a tick that needs more.
     if axis == "games" and x == float(f"{x:.2g}"):
         return text.abbreviate(x)
-    return f"{abs(x):,.0f}" if x == int(x) else f"{abs(x):.4g}"
+    return f"{x:,.0f}" if x == int(x) else f"{x:.4g}"
 
 
 def _list_marks(
