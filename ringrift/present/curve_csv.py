@@ -9,7 +9,7 @@ from msgspec.structs import astuple
 
 from ringrift.wire.views.curves import CurvePoint
 
-_PLAIN_TEXT = re.compile(r"[a-z]\w*|(?!\d+(e\d+)?$)[0-9a-f]{64}")
+_PLAIN_TEXT = re.compile(r"[a-z]\w*|(?!\d+(e\d+)?$)[0-9a-f]{64}|\d{4}-\d\d-\d\dT[\d:]+Z")
 """Text that a spreadsheet reads neither as a formula nor as a number. CSV quotes do not help."""
 
 

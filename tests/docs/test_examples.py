@@ -6,20 +6,25 @@ import shlex
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 import tomllib
 from collections.abc import Iterator
 from contextlib import chdir
 from itertools import takewhile
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
+from benchmarks.experiments.curves import CurveRun
 from ringrift import Config, WeightsInfo, initial_network, save_weights
 from ringrift.cli.main import build_parser
 from ringrift.engine.caches import cache_directory
+from ringrift.present.curve_csv import format_curve_csv
 from ringrift.wire.actions import ActionRequest
+from ringrift.wire.views.curves import build_curve
 from tests.support.manual import PAGES, ROOT, find_code_blocks, format_page_id
 
 PARSER = build_parser()
@@ -33,6 +38,10 @@ def collect_examples(*languages: str) -> list[object]:
         for page in PAGES
         for number, code in enumerate(find_code_blocks(page, *languages), 1)
     ]
+
+
+PYTHON_EXAMPLES = collect_examples("python", "py")
+(PLOT_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "matplotlib" in it.values[0])
 
 
 def find_invocations(script: str) -> Iterator[list[str]]:
@@ -100,7 +109,7 @@ def home(node, monkeypatch) -> Iterator[Path]:
 
 @pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")  # A process pool forks.
-@pytest.mark.parametrize("code", collect_examples("python", "py"))
+@pytest.mark.parametrize("code", [it for it in PYTHON_EXAMPLES if it is not PLOT_EXAMPLE])
 def test_python_example_runs(code, home, capsys):
     """A comment after a `print` call is its expected output."""
     script = home / "example.py"
@@ -109,3 +118,21 @@ def test_python_example_runs(code, home, capsys):
     output = capsys.readouterr().out.splitlines()
     for expected in re.findall(r"print\(.*\)  # (.*)", code):
         assert expected in output
+
+
+def test_plot_example_draws_the_exported_curve(tmp_path, monkeypatch):
+    """matplotlib is not a dependency, so a mock records what the example draws."""
+    run = CurveRun(lambda doublings: 1500 + 150 * doublings, seed=1)
+    for _ in range(2):
+        run.advance()
+    curve = build_curve(run.view())
+    (tmp_path / "curve.csv").write_text(format_curve_csv(curve))
+    matplotlib = Mock()
+    monkeypatch.setitem(sys.modules, "matplotlib", matplotlib)
+    monkeypatch.setitem(sys.modules, "matplotlib.pyplot", matplotlib.pyplot)
+    monkeypatch.chdir(tmp_path)
+    Path("example.py").write_text(PLOT_EXAMPLE.values[0])
+    runpy.run_path("example.py")
+    times, elos = matplotlib.pyplot.plot.call_args.args
+    assert [it.timestamp() for it in times] == [int(point.at) for point in curve] != []
+    assert elos == pytest.approx([point.elo for point in curve])

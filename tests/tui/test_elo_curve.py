@@ -2,6 +2,7 @@
 
 import csv
 import re
+from datetime import datetime
 from functools import cache
 from itertools import pairwise
 
@@ -141,6 +142,8 @@ def test_csv_has_cumulative_columns_and_absolute_times():
     for name in ("at", "games", "compute_hours"):
         values = [float(row[name]) for row in csv.DictReader(now.splitlines())]
         assert len(values) > 3 and values == sorted(set(values))
+    for row in csv.DictReader(now.splitlines()):
+        assert datetime.fromisoformat(row["time"]).timestamp() == int(float(row["at"]))
 
 
 @pytest.mark.parametrize("text", ["=1+1", "@x", "-1", "12e3", "1" * 64])
@@ -228,3 +231,9 @@ def test_time_axis_depends_on_the_length_of_a_run_and_not_on_its_age():
         return [line[:83] for line in board.text.splitlines()[-3:-1]]
 
     assert draw_axis(0) == draw_axis(9 * 86_400) and " since " in draw_axis(0)[1]
+
+
+def test_time_beyond_the_calendar_is_unknown():
+    view = simulate(150).view()
+    view = replace(view, models=tuple(replace(it, published_at=1e15) for it in view.models))
+    assert {point.time for point in build_curve(view)} == {None}

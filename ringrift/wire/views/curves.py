@@ -1,6 +1,7 @@
 """The Elo curve, as flat records that are derived from a list of models."""
 
 from collections import Counter
+from datetime import UTC, datetime
 
 from ringrift.wire.views.base import View
 from ringrift.wire.views.models import ModelsView
@@ -24,6 +25,7 @@ class CurvePoint(View, frozen=True):
         promoted: Whether it holds or has held a title.
         trained: Whether this cluster trained it, rather than importing or transferring it.
         builtin_elo: The built-in model's rating.
+        time: `at` in ISO 8601 format, in UTC.
     """
 
     config: str
@@ -40,6 +42,7 @@ class CurvePoint(View, frozen=True):
     promoted: bool
     trained: bool
     builtin_elo: float | None
+    time: str | None = None
 
 
 def build_curve(view: ModelsView, config: str | None = None) -> list[CurvePoint]:
@@ -72,6 +75,14 @@ def build_curve(view: ModelsView, config: str | None = None) -> list[CurvePoint]
             promoted=model.was_champion or model.held_title,
             trained=model.training is not None,
             builtin_elo=trend.builtin.elo if trend and trend.builtin else None,
+            time=None if at is None else _format_time(at),
         )
         points.append(point)
     return points
+
+
+def _format_time(at: float) -> str | None:
+    try:
+        return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    except (OverflowError, OSError, ValueError):  # A leader's clock was beyond the calendar.
+        return None
