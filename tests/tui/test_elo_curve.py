@@ -237,3 +237,15 @@ def test_time_beyond_the_calendar_is_unknown():
     view = simulate(150).view()
     view = replace(view, models=tuple(replace(it, published_at=1e15) for it in view.models))
     assert {point.time for point in build_curve(view)} == {None}
+
+
+@pytest.mark.parametrize("gain", [150, -150])
+def test_latest_gain_follows_the_newest_rated_model_and_covers_the_truth(gain):
+    run = simulate(gain)
+    first, *_, last = build_curve(run.view())
+    latest = run.view().trends[run.config].latest
+    assert (latest.start, latest.generation) == (first.sha256, last.generation)
+    assert latest.gain.elo == pytest.approx(last.elo - first.elo) and latest.gain.is_significant
+    assert (
+        abs(latest.gain.elo - run.elos[last.sha256] + run.elos[first.sha256]) < latest.gain.margin
+    )

@@ -58,6 +58,24 @@ class GainView(View, frozen=True):
         return abs(self.elo) > self.margin
 
 
+class MeasuredGainView(View, frozen=True):
+    """The newest rated model's gain over the model that training started from.
+
+    Attributes:
+        gain: The difference between their points on the Elo curve.
+        generation: The newest rated model's generation.
+        games: The configuration's game count when it was trained.
+        start: The starting model's hash: the latest imported champion, or else the first model.
+        start_generation: The starting model's generation.
+    """
+
+    gain: GainView
+    generation: int
+    games: int
+    start: str
+    start_generation: int
+
+
 class TrendView(View, frozen=True):
     """How a game configuration's strength develops. Unknown values are None.
 
@@ -67,6 +85,8 @@ class TrendView(View, frozen=True):
         to_games: The game count of the last.
         builtin: The built-in model's rating.
         over_builtin: The champion's lead over the built-in model.
+        builtin_model: The hash of this release's built-in model.
+        latest: The newest measured gain.
     """
 
     per_doubling: GainView | None = None
@@ -74,6 +94,8 @@ class TrendView(View, frozen=True):
     to_games: int | None = None
     builtin: RatingView | None = None
     over_builtin: GainView | None = None
+    builtin_model: str | None = None
+    latest: MeasuredGainView | None = None
 
 
 class MatchView(View, frozen=True):

@@ -7,6 +7,7 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.models.gains import measure_latest_gain
 from ringrift.train.stats.curve import Checkpoint, Estimate, Slope, measure_slope, smooth_ratings
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.train.stats.rating import RatingFit
@@ -54,7 +55,10 @@ def analyze_ratings(
         trend = replace(
             trend, per_doubling=gain, from_games=slope.from_games, to_games=slope.to_games
         )
-    return list(map(annotate, rated)), trend
+    rated = list(map(annotate, rated))
+    packaged = load_builtin_rating(config)
+    latest = measure_latest_gain(rated, fit)
+    return rated, replace(trend, builtin_model=packaged and packaged.sha256, latest=latest)
 
 
 def _fit_curve(fit: RatingFit, models: Sequence[ModelView]) -> _Curve:
