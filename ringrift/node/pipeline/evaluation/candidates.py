@@ -43,6 +43,7 @@ from ringrift.node.state.commands import (
     StartTest,
 )
 from ringrift.node.state.models import Model, Verdict
+from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.promotion import promotion_test
@@ -55,6 +56,12 @@ CLOSE_TEST_GAMES = 1_000
 They prove a gain of about 30 Elo. The limit grows with the evidence that later tests need, so that
 they prove the same gain. A fixed limit would eventually allow no promotion but a clear lead's.
 """
+
+
+def compute_close_test_games(state: ClusterState, challenge: Challenge) -> float:
+    """Return the games after which a test yields to a newer model, unless it leads clearly."""
+    first = promotion_test(1, choose_test(state))
+    return CLOSE_TEST_GAMES * (build_title_test(state, challenge).accepts_at / first.accepts_at)
 
 
 class EvidenceSource(Protocol):
@@ -185,10 +192,8 @@ class Candidates:
         games = self._choose_source(current).count_undecided_games()
         if not games or is_likely_winner(state, current, ratings):
             return None
-        first = promotion_test(1, choose_test(state))
-        growth = build_title_test(state, current).accepts_at / first.accepts_at
         has_favorite = any(is_likely_winner(state, it, ratings) for it in newer)
-        if games >= CLOSE_TEST_GAMES * growth or has_favorite:
+        if games >= compute_close_test_games(state, current) or has_favorite:
             return f"{reason} after {games} games"
         return None
 
