@@ -1,5 +1,6 @@
 """Describe whether training works, for the dashboard and the CLI."""
 
+from collections import Counter
 from typing import Final
 
 from ringrift.present import text
@@ -84,3 +85,13 @@ def summarize_learning(status: StatusView) -> list[str]:
             subject = names[0] if len(names) == 1 else f"{len(names)} configs"
             facts.append(f"{subject}: {words}")
     return facts
+
+
+def summarize_conclusive_trends(status: StatusView) -> list[str]:
+    """Count the configurations that are improving, flat or getting worse."""
+    verdicts = Counter(config.learning for config in status.configs if not config.removed)
+    return [
+        VERDICTS[verdict] if verdicts.total() == 1 else f"{count} {VERDICTS[verdict]}"
+        for verdict in ("worse", "no_gain", "improving")
+        if (count := verdicts[verdict])
+    ]

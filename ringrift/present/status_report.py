@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from ringrift.base.format import plural
-from ringrift.present import learning, text
+from ringrift.present import learning, progress, text
 from ringrift.present.game_stats import format_game_stats
 from ringrift.present.nodes import build_display_names, format_conditions, format_raft_role
 from ringrift.present.problems import format_problem as format_full_problem
@@ -23,7 +23,7 @@ from ringrift.present.status_summary import (
 from ringrift.present.table import clip, format_table
 from ringrift.present.work import estimate_remaining_s, format_short_progress, list_stages
 from ringrift.wire.fixes import format_fix
-from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
+from ringrift.wire.views import ProblemView, StatusView, WorkView
 
 LABEL_WIDTH = 11
 LINES_WITHOUT_FIX = 18
@@ -93,6 +93,7 @@ def format_full_report(status: StatusView, work: Iterable[WorkView]) -> list[str
         summary.append(f"{topic.label:<{LABEL_WIDTH}}{' · '.join(facts)}")
     tables = (
         _format_configs(status, None),
+        _format_champions(status),
         _format_learning(status),
         format_game_stats(config for config in status.configs if config.game_stats),
         _format_running([item for item in work if item.state == "claimed"], names, None),
@@ -188,27 +189,42 @@ def _wrap_fix(problem: ProblemView, columns: int) -> Block:
 def _format_configs(status: StatusView, width: int | None) -> Block:
     configs = sorted(status.configs, key=lambda config: (not config.is_scheduled, -config.games))
     return format_table(
-        ("CONFIG", "GAMES", "GAMES/H", "GEN", "CHAMPION", "ELO ±95%", "NEXT TRAINING"),
+        ("CONFIG", "LEARNING", "SERVED", "GAMES/H", "NEXT"),
+        (
+            (
+                config.name,
+                progress.format_learning_cell(config),
+                progress.format_served(config),
+                text.hourly(config.current_games_per_s),
+                progress.format_next_step(config),
+            )
+            for config in configs
+        ),
+        right=("GAMES/H",),
+        width=width,
+    )
+
+
+def _format_champions(status: StatusView) -> Block:
+    return format_table(
+        ("CONFIG", "GAMES", "GEN", "CHAMPION", "ELO ±95%"),
         (
             (
                 config.name,
                 text.count(config.games),
-                text.hourly(config.current_games_per_s),
                 str(config.generation),
                 text.player(config.champion),
                 text.elo(config.champion_rating),
-                _format_next_training(config),
             )
-            for config in configs
+            for config in status.configs
         ),
-        right=("GAMES", "GAMES/H", "GEN"),
-        width=width,
+        right=("GAMES", "GEN"),
     )
 
 
 def _format_learning(status: StatusView) -> Block:
     return format_table(
-        ("CONFIG", "LEARNING", "ELO PER DOUBLING", "NEXT DOUBLING", "VS BUILT-IN"),
+        ("CONFIG", "TREND", "ELO PER DOUBLING", "NEXT DOUBLING", "VS BUILT-IN"),
         (
             (
                 config.name,
@@ -221,22 +237,6 @@ def _format_learning(status: StatusView) -> Block:
             if config.learning is not None
         ),
     )
-
-
-def _format_next_training(config: ConfigView) -> str:
-    if config.mode == "paused":
-        return "paused"
-    if config.removed:
-        return "removed"
-    if config.waits_for is not None:
-        return f"waits for {config.waits_for}"
-    if config.fine_tuning_games_due is not None:
-        return f"waits for {plural(config.fine_tuning_games_due, 'game')}"
-    if config.new_rows is None or not config.rows_due:
-        return text.UNKNOWN
-    if config.new_rows >= config.rows_due:
-        return "due"
-    return f"{100 * config.new_rows // config.rows_due}% of samples"
 
 
 def _format_running(items: list[WorkView], names: Mapping[str, str], width: int | None) -> Block:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ringrift.base.format import inflect, plural
 from ringrift.base.quorum import count_quorum
-from ringrift.present import text
+from ringrift.present import progress, text
 from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.present.learning import summarize_learning
 from ringrift.present.nodes import (
@@ -18,7 +18,7 @@ from ringrift.present.nodes import (
     is_up,
     list_conditions,
 )
-from ringrift.present.problems import summarize_health
+from ringrift.present.problems import list_trained_configs, summarize_health
 from ringrift.present.work import sort_wait_reasons
 from ringrift.wire.views import NodeView, StatusView
 
@@ -45,15 +45,19 @@ def format_summary(status: StatusView) -> str:
 
 def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
     """Return the summary's topics, omitting those that have nothing to report."""
+    configs = list_trained_configs(status)
+    served = f"serving {progress.describe_served(configs)}"
     topics = (
+        Topic("Progress", [progress.describe_gain(configs)]),
+        Topic("Models", [*summarize_learning(status), served]),
+        Topic("Next", [progress.describe_next_step(status), *_describe_candidates(status)]),
+        Topic("To do", [] if status.problems else [progress.advise(status)]),
         Topic("Cluster", list(_describe_leadership(status, names))),
         Topic("Nodes", list(_describe_nodes(status, names))),
         Topic("Joining", [describe_join_request(each) for each in status.join_requests or ()]),
         Topic(get_upgrade_label(status), describe_upgrade(status)),
-        Topic("Learning", summarize_learning(status)),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
-        Topic("Promotion", list(_describe_candidates(status))),
         Topic("Internals", list(_describe_internals(status))),
     )
     return [topic for topic in topics if topic.facts]

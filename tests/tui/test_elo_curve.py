@@ -15,7 +15,6 @@ from ringrift.node.pipeline.models import ratings
 from ringrift.node.pipeline.training import retirement
 from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
-from ringrift.present.model_index import ModelIndex
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.tui.draw.band_chart import BandPoint, draw_band_chart
@@ -93,20 +92,6 @@ def test_removed_configuration_is_labeled():
         cluster.status = lambda changed=changed: changed
         assert ("removed" in "".join(format_screen(changed, 120, 40))) == removed
         assert ("removed" in PureDashboard(cluster, "learning").text) == removed
-
-
-@pytest.mark.extended
-def test_stopped_run_shows_no_daily_gain():
-    screen = PureDashboard(RatedCluster(simulate(150), 160_000), size=(160, 50)).text
-    assert "+0~" not in screen and "±0 " not in screen
-
-
-def test_daily_gain_excludes_the_shared_error():
-    index = ModelIndex(RatedCluster(simulate(150)).models())
-    first, *_, last = index.recent_champions["hex8_2p"]
-    assert index.gains["hex8_2p"].margin ** 2 < 0.9 * (
-        first.rating.margin**2 + last.rating.margin**2
-    )
 
 
 def test_comparison_prices_the_next_doubling():
@@ -246,6 +231,5 @@ def test_latest_gain_follows_the_newest_rated_model_and_covers_the_truth(gain):
     latest = run.view().trends[run.config].latest
     assert (latest.start, latest.generation) == (first.sha256, last.generation)
     assert latest.gain.elo == pytest.approx(last.elo - first.elo) and latest.gain.is_significant
-    assert (
-        abs(latest.gain.elo - run.elos[last.sha256] + run.elos[first.sha256]) < latest.gain.margin
-    )
+    truth = run.elos[last.sha256] - run.elos[first.sha256]
+    assert latest.gain.elo == pytest.approx(truth, abs=latest.gain.margin)

@@ -16,6 +16,7 @@ from ringrift.node.health.candidates import build_candidate_views
 from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.fleet import FleetSummary, Hosting, summarize_fleet
 from ringrift.node.health.learning_verdict import add_learning_verdict
+from ringrift.node.health.next_step import find_next_step
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import QueueExplainer, count_reasons
@@ -572,7 +573,7 @@ def _build_config_view(
     cpu_before = find_previous_cpu_champion(state, row)
     settings = observed.shares.settings
     shortfall = None if settings is None else estimate_shortfall(state, row.name, settings)
-    return ConfigView(
+    view = ConfigView(
         name=row.name,
         mode=row.mode,
         games=totals.games,
@@ -597,4 +598,7 @@ def _build_config_view(
         candidates=build_candidate_views(state, observed, row.name),
         cpu_champion=None if cpu_champion is None else cpu_champion.sha256,
         cpu_champion_before=None if cpu_before is None else cpu_before.sha256,
+        served_generation=None if cpu_champion is None else cpu_champion.generation,
+        served_rating=None if cpu_champion is None else ratings.get(cpu_champion.sha256),
     )
+    return msgspec.structs.replace(view, next_step=find_next_step(state, view, observed.now_ms))

@@ -1,14 +1,18 @@
 """Explain what each candidate's promotion test is doing or waiting for. Performs no I/O."""
 
+import math
 from typing import Final
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.evaluation.budget import may_start_match
+from ringrift.node.pipeline.evaluation.candidates import compute_close_test_games
 from ringrift.node.pipeline.evaluation.challenges import list_queues
+from ringrift.node.pipeline.evaluation.matches import Challenge
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView
 
@@ -55,15 +59,25 @@ def build_candidate_views(
                     "behind",
                     f"waits for the verdict on generation {models[0].generation}",
                 )
-            views.append(_build_view(model, *explanation))
+            games_left = _count_games_left(state, challengers[0]) if model is models[0] else None
+            views.append(_build_view(model, *explanation, games_left))
         views += [_build_view(model, "behind", f"will be skipped: {why}") for model, why in skipped]
     return tuple(sorted(views, key=lambda view: view.generation))
 
 
-def _build_view(model: Model, state: PromotionTestState, text: str) -> PromotionTestView:
-    return PromotionTestView(
-        sha256=model.sha256, generation=model.generation, state=state, text=text
-    )
+def _build_view(
+    model: Model, state: PromotionTestState, text: str, games_left: int | None = None
+) -> PromotionTestView:
+    return PromotionTestView(model.sha256, model.generation, state, text, games_left)
+
+
+def _count_games_left(state: ClusterState, challenge: Challenge) -> int | None:
+    if challenge.holder is None:
+        return None
+    played = challenge.model.matches.get(challenge.holder)
+    games = 0 if played is None else Score(played.histogram).games
+    left = math.ceil(compute_close_test_games(state, challenge)) - games
+    return left if left > 0 else None
 
 
 def _explain_test(

@@ -1,5 +1,6 @@
 """Views of a game configuration's training status."""
 
+from math import ceil
 from typing import Literal
 
 from ringrift.wire.views.base import View
@@ -89,12 +90,31 @@ class PromotionTestView(View, frozen=True):
         state: What its promotion test is doing. `budget` means that matches have used
             `pipeline.evaluation_share`, and `behind` that an older candidate is being tested.
         text: The state as a phrase that follows the model's name.
+        games_left: The games until a close test yields to a newer model. Most tests end sooner.
+            None without an opponent, behind another test, or beyond that limit.
     """
 
     sha256: str
     generation: int
     state: PromotionTestState
     text: str
+    games_left: int | None = None
+
+
+class NextStepView(View, frozen=True):
+    """What a game configuration's next verdict is waiting for.
+
+    Attributes:
+        stage: `selfplay` until enough games have arrived, then `queued` and `training` for the
+            training job, and `test` while there is a candidate.
+        games: The estimated self-play games until training, or the test's `games_left`.
+        eta_s: The estimated seconds until training. A test has no estimate, because chance decides
+            when a sequential test ends.
+    """
+
+    stage: Literal["selfplay", "queued", "training", "test"]
+    games: int | None = None
+    eta_s: float | None = None
 
 
 class ConfigView(View, frozen=True):
@@ -129,6 +149,9 @@ class ConfigView(View, frozen=True):
         learning: Whether training makes the models stronger. None from older nodes.
         trend: The gain per doubling of games and over the built-in model, once ratings are fitted.
         removed: Whether `pipeline.configs` omits it, so that no further jobs are scheduled.
+        served_generation: The generation of `cpu_champion`, which is the model that is served.
+        served_rating: Its rating.
+        next_step: What its next verdict is waiting for, or None if it is not being trained.
     """
 
     name: str
@@ -157,6 +180,9 @@ class ConfigView(View, frozen=True):
     learning: LearningVerdict | None = None
     trend: TrendView | None = None
     removed: bool = False
+    served_generation: int | None = None
+    served_rating: RatingView | None = None
+    next_step: NextStepView | None = None
 
     @property
     def is_scheduled(self) -> bool:
@@ -169,6 +195,15 @@ class ConfigView(View, frozen=True):
         return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s
 
     @property
+    def games_until_training(self) -> int | None:
+        """The estimated games before the next training job, from the samples per game so far."""
+        if self.fine_tuning_games_due is not None:
+            return self.fine_tuning_games_due
+        if self.new_rows is None or self.rows_due is None or not self.full_rows:
+            return None
+        return ceil(max(0, self.rows_due - self.new_rows) * self.games / self.full_rows)
+
+    @property
     def bottleneck(self) -> Bottleneck | None:
         """The stage that limits progress, or None if the pipeline is idle or the stage unknown.
 
@@ -179,7 +214,8 @@ class ConfigView(View, frozen=True):
         if self.new_rows is None or self.rows_due is None:
             return None
         # `new_rows` includes the samples of the running training job.
-        if self.new_rows >= 2 * self.rows_due:
+        is_queued = self.next_step is not None and self.next_step.stage == "queued"
+        if is_queued or self.new_rows >= 2 * self.rows_due:
             return "training"
         if any(test.state in ("behind", "budget", "no_evaluator") for test in self.candidates):
             return "evaluation"

@@ -310,6 +310,10 @@ class SyntheticCluster:
             ),
             new_rows=3000,
             rows_due=5000,
+            cpu_champion=champions[-1].sha256 if champions else None,
+            served_generation=champions[-1].generation if champions else None,
+            served_rating=champions[-1].rating if champions else None,
+            next_step=v.NextStepView("selfplay", 200, 20.0 * (1 + number)),
         )
 
     def _list_problems(self) -> tuple[v.ProblemView, ...]:
