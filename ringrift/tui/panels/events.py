@@ -1,6 +1,7 @@
 """List events, with member IDs and model hashes replaced by the names that other panels use."""
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -16,6 +17,9 @@ from ringrift.wire.views import EventView
 EVENT_TABLE: Final = "events"
 _VERDICT_EVENTS: Final = ("MODEL_PROMOTED", "PROMOTION_REJECTED", "CANDIDATE_SKIPPED")
 _WORD: Final = re.compile(r"[\w.-]*\w")
+_DETAIL: Final = re.compile(r"\w+_\dp|(?<![\w-])[0-9a-f.,]+(?![\w-])")
+"""Game configurations, numbers and hashes. Events about different nodes stay apart."""
+MAX_REPEAT_GAP_S: Final = 300
 
 
 def format_event(data: ClusterData, event: EventView) -> Span:
@@ -37,6 +41,20 @@ def format_event(data: ClusterData, event: EventView) -> Span:
     if event.name in FAULT_EVENTS:
         return Span(summary, theme.AMBER if symbol is None or symbol.text == "△" else theme.RED)
     return Span(summary, theme.MUTED if symbol is None else theme.PLAIN)
+
+
+def _count_repeats(events: Sequence[EventView]) -> Counter[int]:
+    """Count each burst of similar events, by the sequence number of its newest event."""
+    counts = Counter[int]()
+    bursts: dict[tuple[str, str], tuple[int, float]] = {}
+    for event in reversed(events):
+        key = event.name, _DETAIL.sub("", event.text)
+        newest, at = bursts.get(key, (event.seq, event.at))
+        if at - event.at > MAX_REPEAT_GAP_S:
+            newest = event.seq
+        bursts[key] = newest, event.at
+        counts[newest] += 1
+    return counts
 
 
 def _list_subjects(data: ClusterData, event: EventView) -> dict[str, str]:
@@ -61,8 +79,13 @@ def build_event_table(
 ) -> Table[EventView]:
     """List events from the query `source`, newest first.
 
-    The compact form has no headings and fewer columns.
+    The compact form has no headings and fewer columns, and shows repeated events once.
     """
+    repeats = data.memoize("repeats", lambda: _count_repeats(events)) if compact else Counter[int]()
+    rows = [event for event in reversed(events) if not compact or event.seq in repeats]
+
+    def format_repeats(event: EventView) -> str:
+        return f"+{repeats[event.seq] - 1} similar" if repeats[event.seq] > 1 else ""
 
     def format_time(event: EventView) -> Span:
         if compact:
@@ -82,11 +105,13 @@ def build_event_table(
             drop=2,
         ),
     ]
+    if compact:
+        columns = [columns[0], columns[1], columns[3], Column("", format_repeats)]
     return Table(
         name=EVENT_TABLE,
         title=title,
-        columns=[columns[0], columns[1], columns[3]] if compact else columns,
-        rows=events[::-1],
+        columns=columns,
+        rows=rows,
         key=lambda event: str(event.seq),
         note=note,
         empty="No events yet" if source in data.results else data.explain_missing(source),
