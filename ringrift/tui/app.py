@@ -16,6 +16,7 @@ from ringrift.tui import chrome, queries
 from ringrift.tui.changes import describe_changes
 from ringrift.tui.commands import CommandError, Suggestion, parse_command, suggest_commands
 from ringrift.tui.connection import Connection
+from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.help import build_help
 from ringrift.tui.page import Route
 from ringrift.tui.poller import Poller
@@ -213,7 +214,9 @@ class Dashboard(TerminalApp):
                 self.redraw()
             case "help":
                 can_act = self.poller.data is not None and self.poller.data.access.actions
-                await self._open_dialog(HelpDialog(build_help(self.session.page, can_act=can_act)))
+                text = "\n".join(map(to_plain, self.canvas.lines))
+                sections = build_help(self.session.page, text, can_act=can_act)
+                await self._open_dialog(HelpDialog(sections))
             case "quit":
                 await self._quit()
             case None:

@@ -1,5 +1,6 @@
 """Modal dialogs: confirmation, the setting editor and help."""
 
+import textwrap
 from collections.abc import Sequence
 from typing import ClassVar
 
@@ -14,6 +15,9 @@ from ringrift.tui.draw import theme
 from ringrift.tui.setting_values import describe_setting
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import SettingView
+
+DESCRIPTION_WIDTH = 59
+"""What remains of 80 columns beside the keys, the border and the scroll bar."""
 
 
 class ConfirmDialog(ModalScreen[bool]):
@@ -119,7 +123,8 @@ class HelpDialog(ModalScreen[None]):
         for title, keys in self._sections.items():
             content.append(f"{title}\n", theme.STRONG)
             for key, description in keys:
-                content.append(f"{key:>12}  ", theme.ACCENT).append(f"{description}\n")
+                wrapped = f"\n{'':14}".join(textwrap.wrap(description, DESCRIPTION_WIDTH))
+                content.append(f"{key:>12}  ", theme.ACCENT).append(f"{wrapped}\n")
             content.append("\n")
         content.append("↑ ↓ scroll · esc close", theme.DIM)
         with VerticalScroll(classes="dialog", id="help"):
