@@ -67,8 +67,8 @@ def describe_learning(status: StatusView, config: ConfigView) -> list[str]:
     elif config.learning == "too_little_data":
         facts[0] += " for a trend"  # The lead beside it can be significant already.
     if lead := get_builtin_lead(config):
-        is_builtin = _is_same_model(lead)
-        facts.append("champion is built-in" if is_builtin else f"{format_gain(lead)} vs built-in")
+        comparison = "is" if _is_same_model(lead) else f"{format_gain(lead)} vs"
+        facts.append(f"champion {comparison} built-in")
     if gain and (doubling := describe_doubling(status, config)):
         facts.append(f"next doubling: {doubling}")
     return facts

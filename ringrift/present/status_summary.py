@@ -50,7 +50,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
     topics = (
         Topic("Progress", [progress.describe_gain(configs)]),
         Topic("Models", [*summarize_learning(status), served]),
-        Topic("Next", [progress.describe_next_step(status), *_describe_candidates(status)]),
+        Topic("Next", [progress.describe_next_step(status)]),
         Topic("To do", [] if status.problems else [progress.advise(status)]),
         Topic("Cluster", list(_describe_leadership(status, names))),
         Topic("Nodes", list(_describe_nodes(status, names))),
@@ -58,6 +58,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
         Topic(get_upgrade_label(status), describe_upgrade(status)),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
+        Topic("Promotion", list(_describe_candidates(status))),
         Topic("Internals", list(_describe_internals(status))),
     )
     return [topic for topic in topics if topic.facts]

@@ -184,6 +184,9 @@ class Session:
         self.state.focus = PROBLEM_TABLE
         self.state.tables[PROBLEM_TABLE] = TableState(cursor=keys[position % len(keys)])
 
+    def _leave_problems(self) -> None:
+        self.state.focus = CONFIG_TABLE
+
     @property
     def _has_visited_problems(self) -> bool:
         is_focused = self.route.page == "overview" and self.state.focus == PROBLEM_TABLE
@@ -299,6 +302,8 @@ class Session:
             return [Binding(("escape",), "esc", "unmark", state.marks.clear)]
         if len(self._routes) > 1:
             return [Binding(("escape", "minus"), "esc", "back", self._go_back)]
+        if self.route.page == "overview" and self.state.focus == PROBLEM_TABLE:
+            return [Binding(("escape",), "esc", "back", self._leave_problems)]
         if state.unfolded:
             return [Binding(("escape",), "esc", "collapse", state.unfolded.clear)]
         return []

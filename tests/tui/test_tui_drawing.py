@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ringrift.present.model_index import DAY_S, ModelIndex
 from ringrift.tui.draw import charts, theme
 from ringrift.tui.draw.lines import Span, fit, measure, panel, to_plain
 from ringrift.tui.draw.table import Column, Table, TableState, TableView
@@ -101,19 +100,6 @@ def test_smoothing_reduces_noise_and_keeps_the_latest_value():
     points = [(x, x % 2) for x in range(40)]
     smoothed = charts.smooth(points)
     assert smoothed[-1] == points[-1] and all(0.3 < y < 0.7 for _, y in smoothed[1:-1])
-
-
-@pytest.mark.parametrize(
-    ("ages_h", "gain"), [((3, 2, 1), 356), ((40, 30, 1), 222), ((50, 40, 30), 0)]
-)
-def test_elo_gain_is_relative_to_the_champion_of_24_hours_ago(ages_h, gain):
-    ages = dict(zip((1, 3, 5), ages_h, strict=True))
-    models = tuple(
-        replace(m, age_s=3.0 * DAY_S, promoted_s=(3600.0 * ages[m.generation],))
-        for m in dashboard.MODELS.models
-        if m.generation in ages
-    )
-    assert ModelIndex(replace(dashboard.MODELS, models=models)).gains["hex8_2p"].elo == gain
 
 
 @pytest.mark.parametrize(

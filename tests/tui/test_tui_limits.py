@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ringrift.cli.health import format_health_score
 from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
 from ringrift.present.status_report import format_screen
-from ringrift.wire.views import CircuitView, PromotionTestView
+from ringrift.wire.views import CircuitView, NextStepView, PromotionTestView
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import SyntheticCluster
 
@@ -57,12 +57,13 @@ def test_bottleneck_is_the_stage_whose_input_accumulates(fleet):
     ]
     assert replace(configs[3], new_rows=configs[3].rows_due + 1).bottleneck == "self-play"
     assert replace(configs[3], rows_due=None).bottleneck is None
+    assert replace(configs[3], next_step=NextStepView("queued")).bottleneck == "training"
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("size", SIZES)
-def test_overview_names_each_bottleneck(fleet, size):
-    dashboard = PureDashboard(fleet, "overview", size)
+def test_learning_screen_names_each_bottleneck(fleet, size):
+    dashboard = PureDashboard(fleet, "learning", size)
     for config in fleet.status().configs[1:3]:
         rows = [line for line in dashboard.text.splitlines() if config.name in line]
         assert any(config.bottleneck in line for line in rows)

@@ -147,10 +147,13 @@ def test_overview_omits_routine_events(cluster):
     assert "queued" in screen.text
 
 
-def test_smallest_overview_shows_the_cause_and_fix_of_problems(cluster):
-    text = PureDashboard(cluster, size=(80, 24)).text
-    for problem in cluster.status().problems:
-        assert problem.what in text and problem.because in text and problem.cure in text
+def test_smallest_overview_shows_the_cause_and_fix_of_the_selected_problem(cluster):
+    screen = PureDashboard(cluster, size=(80, 24))
+    problems = cluster.status().problems
+    assert all(problem.what in screen.text for problem in problems)
+    assert problems[0].because in screen.text and problems[0].cure in screen.text
+    screen.press("j")
+    assert problems[1].because in screen.text and problems[1].cure in screen.text
 
 
 def test_header_reports_failure_tolerance_and_quorum_loss(cluster):
@@ -267,16 +270,6 @@ def test_settings_use_current_names_and_list_changed_values_first(cluster):
     screen = PureDashboard(cluster, "settings")
     assert "256" in screen.find_line("▌pipeline.gpu_batch_size") and "#640118" in screen.text
     assert "card_batch_size" not in screen.text
-
-
-def test_paused_configuration_still_shows_its_champion():
-    cluster = SyntheticCluster(nodes=1, items=6, configs=1)
-    (config,) = cluster.status().configs
-    status = replace(cluster.status(), configs=(replace(config, mode="paused"),))
-    models = replace(cluster.models(), models=())
-    cluster.status = lambda: status
-    cluster.models = lambda query: models
-    assert "FIRST CHAMPION" not in PureDashboard(cluster).text
 
 
 def test_loss_charts_name_their_axes(cluster):

@@ -82,8 +82,7 @@ class Table(Generic[T]):
         search: Returns the text that filters match. Defaults to all cells, which is slower.
         is_fault: Selects the rows that remain when only faults are shown.
         folding: How to fold similar rows.
-        details: Formats further lines below each row.
-        row_height: The number of lines per row, including `details`.
+        to_text: Returns the text that copying a row yields. Defaults to its cells.
         headings: Whether to show the column headings.
         follow: Whether the cursor stays on the last row until it is moved.
     """
@@ -99,15 +98,15 @@ class Table(Generic[T]):
     search: Callable[[T], str] | None = None
     is_fault: Callable[[T], bool] | None = None
     folding: Folding[T] | None = None
-    details: Callable[[T], Sequence[Content]] | None = None
-    row_height: int = 1
+    to_text: Callable[[T], str] | None = None
     headings: bool = True
     follow: bool = False
 
     def format_row(self, row: T) -> str:
-        """Return all of a row's cells as plain text."""
+        """Return a row as plain text."""
+        if self.to_text is not None:
+            return self.to_text(row)
         cells = [column.cell(row) for column in self.columns]
-        cells += self.details(row) if self.details else ()
         return "  ".join(to_plain(join(cell)).strip() for cell in cells).strip()
 
 
@@ -269,12 +268,12 @@ class TableView(Generic[T]):
         """The number of lines needed to show every row."""
         if not self.entries:
             return 2
-        return 1 + self.table.headings + len(self.entries) * self.table.row_height
+        return 1 + self.table.headings + len(self.entries)
 
     def draw(self, width: int, height: int, *, focused: bool) -> list[Line]:
         """Draw the heading and as many rows as fit, scrolling to keep the cursor visible."""
         table, state = self.table, self.state
-        self.page_rows = max(1, (height - 1 - table.headings) // table.row_height)
+        self.page_rows = max(1, height - 1 - table.headings)
         state.offset = min(state.offset, state.index, max(0, len(self.entries) - self.page_rows))
         state.offset = max(state.offset, state.index - self.page_rows + 1)
         visible = self.entries[state.offset : state.offset + self.page_rows]
@@ -294,7 +293,7 @@ class TableView(Generic[T]):
             lines.append(join(" ", self._lay_out(headings, widths) if any(cells) else ""))
         for index, (entry, row) in enumerate(zip(visible, cells, strict=True), state.offset):
             has_cursor = focused and index == state.index
-            lines += self._draw_entry(entry, row, widths, width, has_cursor=has_cursor)
+            lines.append(self._draw_entry(entry, row, widths, width, has_cursor=has_cursor))
         return lines
 
     def _format_heading(self, column: Column[T]) -> Line:
@@ -320,25 +319,19 @@ class TableView(Generic[T]):
         width: int,
         *,
         has_cursor: bool,
-    ) -> list[Line]:
+    ) -> Line:
         table, key = self.table, self._get_key(entry)
         if isinstance(entry, FoldedRows):
             assert table.folding is not None
-            contents = [join(table.folding.summarize(entry.rows), dim("  ▸ enter expands"))]
+            content = join(table.folding.summarize(entry.rows), dim("  ▸ enter expands"))
             is_marked = table.key(entry.rows[0]) in self.state.marks
         else:
-            details = table.details(entry) if table.details else ()
-            contents = [self._lay_out(cells, widths), *details][: table.row_height]
+            content = self._lay_out(cells, widths)
             is_marked = key in self.state.marks
         gutter = Span("+", theme.FOCUS) if is_marked else accent("▌" if has_cursor else " ")
         link = Link("row", key, table.name)
-        lines = [
-            [Span(span.text, span.style, link) for span in fit(join(gutter, content), width)]
-            for content in contents
-        ]
-        if has_cursor:
-            return [_highlight(line) for line in lines]
-        return lines
+        line = [Span(span.text, span.style, link) for span in fit(join(gutter, content), width)]
+        return _highlight(line) if has_cursor else line
 
     def _draw_rule(self, width: int, visible: int, *, focused: bool) -> Line:
         state, marked = self.state, len(self.marked)

@@ -9,7 +9,7 @@ from ringrift.tui.draw.charts import LEVELS, pick
 from ringrift.tui.draw.lines import Line, Span, accent, bad, dim, join
 from ringrift.tui.panels.problems import get_problem_style
 from ringrift.tui.state import ClusterData
-from ringrift.wire.views import ConfigView, RatingView
+from ringrift.wire.views import ConfigView, GainView, RatingView
 
 CONFIG_TABLE: Final = "configs"
 """The name of every table whose cursor selects the game configuration for all screens."""
@@ -23,11 +23,6 @@ STAGES: Final = {
 """The displayed pipeline stages and their labels, by API name."""
 _TRAINING_PHASES: Final = ("SYNC", "NPZ_EXPORT", "NPZ_COMBINATION", "TRAINING")
 """The API reports these phases of a training job as separate stages with the same age."""
-STAGE_LEGEND: Final = join(
-    [Span(level, style) for level, style in zip("▁▂▃▅▆", theme.AGE_RAMP, strict=True)],
-    " ",
-    bad("▲"),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,5 +84,8 @@ def format_rating(rating: RatingView | None) -> Line:
     return join(elo, dim(f" {rest}")) if rest else join(dim(elo))
 
 
-def get_champion_elo(config: ConfigView) -> float | None:
-    return None if config.champion_rating is None else config.champion_rating.elo
+def get_gain_style(gain: GainView | None) -> str:
+    """Color a gain only if its 95% interval excludes zero."""
+    if gain is None or not gain.is_significant:
+        return theme.PLAIN
+    return theme.GOOD if gain.elo > 0 else theme.AMBER

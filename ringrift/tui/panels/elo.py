@@ -5,13 +5,15 @@ from typing import Final
 
 from ringrift.present import text
 from ringrift.present.learning import describe_learning
-from ringrift.present.model_index import DAY_S, ModelIndex
+from ringrift.present.model_index import ModelIndex
+from ringrift.present.progress import average_gain, describe_gain
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.band_chart import BAND_STYLE, BandPoint, Cell, draw_band_chart
 from ringrift.tui.draw.charts import draw_axis_title
 from ringrift.tui.draw.lines import Line, Span, dim, join, measure, panel, rule, separate, wrap
 from ringrift.tui.page import Frame, PageKey
-from ringrift.tui.panels.configs import format_learning
+from ringrift.tui.panels.configs import format_learning, get_gain_style
+from ringrift.tui.panels.series import DAY_S, HOUR_S
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import ModelView
 from ringrift.wire.views.curves import CurvePoint, build_curve
@@ -48,7 +50,9 @@ def draw_elo_panel(
         return panel(title, [dim("Ratings appear after the first evaluation.")], width)
     if width < MIN_CHART_SIZE[0] or height < MIN_CHART_SIZE[1]:
         return []
-    verdict = _draw_verdict(frame.data, config, width)[: height - MIN_CHART_SIZE[1]]
+    # The Overview's headline and table already give the verdict.
+    verdict = [] if frame.route.page == "overview" else _draw_verdict(frame.data, config, width)
+    verdict = verdict[: height - MIN_CHART_SIZE[1]]
     head = [rule(title, width, _draw_legend(curve, width - len(title) - 6)), *verdict]
     axis = AXES[frame.state.axis]
     label, positions = _place_points(curve, axis)
@@ -78,7 +82,10 @@ def _draw_verdict(data: ClusterData, name: str, width: int) -> list[Line]:
     config = data.configs.get(name)
     if config is None or not (facts := describe_learning(data.status, config)):
         return []
-    lines = wrap(facts[0], width - 1, format_learning(config).style)
+    lines: list[Line] = []
+    if gain := average_gain([config]):
+        lines += wrap(describe_gain([config]), width - 1, get_gain_style(gain))
+    lines += wrap(facts[0], width - 1, format_learning(config).style)
     for fact in facts[1:]:
         longer = separate([lines[-1], fact])
         lines[-1:] = [longer] if measure(longer) < width else [lines[-1], join(fact)]
@@ -108,7 +115,7 @@ def _place_points(curve: Sequence[CurvePoint], axis: str) -> tuple[str, list[flo
     times = [point.at for point in curve if point.at is not None]
     start = min(times, default=0.0)
     length_s = max(times, default=0.0) - start
-    units = (("days", DAY_S), ("hours", 3600))
+    units = (("days", DAY_S), ("hours", HOUR_S))
     unit, unit_s = next((it for it in units if length_s >= 3 * it[1]), ("minutes", 60))
     positions = [None if it.at is None else (it.at - start) / unit_s for it in curve]
     return f"{unit} since {text.moment(start)[:-3]}", positions

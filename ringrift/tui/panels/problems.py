@@ -3,9 +3,9 @@
 from typing import Final
 
 from ringrift.present import text
+from ringrift.present.problems import format_problem
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
-    Content,
     Line,
     Span,
     accent,
@@ -13,19 +13,22 @@ from ringrift.tui.draw.lines import (
     dim,
     good,
     join,
+    rule,
     separate,
     strong,
     warn,
     wrap,
 )
-from ringrift.tui.draw.table import Column, Table
-from ringrift.tui.page import Route
+from ringrift.tui.draw.table import Column, Table, TableView
+from ringrift.tui.page import Frame, Route
 from ringrift.tui.state import ClusterData, get_problem_key
 from ringrift.wire.actions import SetNodeMode
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ProblemView
 
 PROBLEM_TABLE: Final = "problems"
+MAX_LISTED: Final = 6
+_INDENT: Final = " " * len("  cause  ")
 
 
 def get_problem_style(problem: ProblemView | None, default: str = theme.STRONG) -> str:
@@ -40,19 +43,11 @@ def format_problem_title(problem: ProblemView) -> Span:
 
 
 def build_problem_table(data: ClusterData) -> Table[ProblemView]:
-    """List the problems in three lines each: title and effect, cause, and fix."""
+    """List the problems in one line each. Copying a row copies its whole fix."""
 
     def format_heading(problem: ProblemView) -> Line:
         duration = strong(text.age(problem.since_s))
         return separate([format_problem_title(problem), duration, dim(problem.so)], "  ")
-
-    def format_details(problem: ProblemView) -> list[Content]:
-        has_key = problem.remedy is not None and data.access.actions
-        key = join("press ", accent("a"), dim(" · ")) if has_key else ""
-        return [
-            join(dim("  cause  "), problem.because),
-            join(dim("  fix    "), key, Span(problem.cure or text.UNKNOWN, theme.MUTED)),
-        ]
 
     def list_subjects(problem: ProblemView) -> dict[str, str]:
         about = {problem.subject: problem.about} if problem.subject in ("node", "work") else {}
@@ -66,19 +61,36 @@ def build_problem_table(data: ClusterData) -> Table[ProblemView]:
         key=get_problem_key,
         note=join(accent("!"), dim(" next  "), accent("enter"), dim(" cause")),
         subjects=list_subjects,
-        details=format_details,
-        row_height=3,
+        to_text=lambda problem: "\n".join(format_problem(problem)),
         headings=False,
     )
 
 
+def draw_problems(frame: Frame, view: TableView[ProblemView], height: int) -> list[Line]:
+    """Draw the problems and the selected one's cause and fix. A text report has every fix."""
+    if frame.plain:
+        details = [line for it in view.matching for line in describe_problem(it, frame.width - 2)]
+        return [rule(view.table.title, frame.width), *(join(" ", line) for line in details)]
+    details = [] if view.current is None else _draw_fix(view.current, frame.width - 2)
+    if view.current is not None and view.current.remedy and frame.data.access.actions:
+        details.append(join(dim(f"{_INDENT}or press "), accent("a")))
+    table = frame.draw(view, frame.width, max(2, min(MAX_LISTED + 1, height - len(details))))
+    below = 2 + view.state.index - view.state.offset
+    table[below:below] = [join(" ", line) for line in details]
+    return table[:height]
+
+
+def _draw_fix(problem: ProblemView, width: int) -> list[Line]:
+    lines = wrap(problem.because, width, label="  cause  ")
+    for number, step in enumerate(format_fix(problem)):
+        lines += wrap(step, width, label=_INDENT if number else "  fix    ")
+    return lines
+
+
 def describe_problem(problem: ProblemView, width: int) -> list[Line]:
     """Describe a problem in full, wrapping long lines."""
-    lines = [join(format_problem_title(problem), "  ", strong(text.age(problem.since_s)))]
-    lines += wrap(problem.because, width, label="  cause  ")
-    for number, step in enumerate(format_fix(problem)):
-        lines += wrap(step, width, label=" " * 9 if number else "  fix    ")
-    return lines + wrap(problem.so, width, theme.MUTED, label="  effect ")
+    title = join(format_problem_title(problem), "  ", strong(text.age(problem.since_s)))
+    return [title, *_draw_fix(problem, width), *wrap(problem.so, width, theme.MUTED, "  effect ")]
 
 
 def draw_problem_banner(data: ClusterData, key: str, width: int, height: int) -> list[Line]:

@@ -35,7 +35,7 @@ from ringrift.tui.panels.circuits import (
     build_circuit_table,
     build_loop_table,
 )
-from ringrift.tui.panels.problems import build_problem_table
+from ringrift.tui.panels.problems import build_problem_table, draw_problems
 from ringrift.tui.panels.series import choose_window
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import DayView, HealthView, ScoreComponentView
@@ -58,10 +58,13 @@ def draw(frame: Frame) -> list[Line]:
     cluster = [] if frame.route.problem and not frame.is_tall else cluster
     bottom = beside((_draw_voters(data, left), left), (_draw_data_safety(data, right), right))
     views: list[TableView[Any]] = [_arrange_circuits(frame), _arrange_loops(frame)]
+    room = frame.height - len(cluster) - len(bottom) - 2 * gap
+    problems: list[Line] = []
     if data.problems and not frame.route.problem and (frame.is_tall or len(bottom) <= 4):
-        views.append(frame.arrange(build_problem_table(data)))
-    tables = frame.draw_stacked(views, width, frame.height - len(cluster) - len(bottom) - 2 * gap)
-    lines = stack(cluster, tables, bottom, gap=gap)
+        limit = room // 2 if frame.is_tall else 4
+        problems = draw_problems(frame, frame.arrange(build_problem_table(data)), limit)
+        room -= len(problems) + gap
+    lines = stack(cluster, frame.draw_stacked(views, width, room), problems, bottom, gap=gap)
     return stack(lines, _draw_resolved(frame, frame.height - len(lines) - gap), gap=gap)
 
 

@@ -1,6 +1,5 @@
 """The Learning screen: pipeline stages, feedback loops, losses and the next training job."""
 
-from math import ceil
 from typing import Final
 
 from ringrift.base.format import plural
@@ -109,9 +108,9 @@ def _build_stage_table(data: ClusterData) -> Table[ConfigView]:
         share = config.share
         if share is None:
             return join(dim(text.UNKNOWN))
-        got = dim(text.UNKNOWN) if share.got is None else strong(f"{100 * share.got:.0f}")
+        got = dim(text.UNKNOWN) if share.got is None else strong(text.percent(100 * share.got))
         is_off = share.got is not None and abs(share.got - share.wanted) > SHARE_TOLERANCE
-        return join(got, (warn if is_off else dim)(f" of {100 * share.wanted:2.0f}"))
+        return join(got, (warn if is_off else dim)(f" ({text.percent(100 * share.wanted)})"))
 
     return Table(
         name=configs.CONFIG_TABLE,
@@ -119,27 +118,19 @@ def _build_stage_table(data: ClusterData) -> Table[ConfigView]:
         columns=[
             Column("CONFIG", lambda config: configs.format_config_name(data, config)),
             *map(build_stage_column, configs.STAGES),
-            Column("GAMES", lambda c: text.count(c.games), lambda c: c.games, True, drop=2),
-            Column("GEN", lambda c: str(c.generation), lambda c: c.generation, True, drop=3),
-            Column("", draw_share, drop=4),
-            Column("SHARE % OF TARGET", format_share, get_share, right=True, drop=1),
+            Column("BOTTLENECK", configs.format_bottleneck, drop=1),
+            Column("GAMES", lambda c: text.count(c.games), lambda c: c.games, True, drop=3),
+            Column("GEN", lambda c: str(c.generation), lambda c: c.generation, True, drop=4),
+            Column("", draw_share, drop=5),
+            Column("SHARE (TARGET)", format_share, get_share, right=True, drop=2),
         ],
         rows=data.status.configs,
         key=lambda config: config.name,
-        note=join(dim("time since each stage completed, against its limit "), configs.STAGE_LEGEND),
+        note="time since each stage completed",
         empty="No game configurations yet",
         subjects=lambda config: {"config": config.name},
         is_fault=lambda config: config.name in data.worst_problems,
     )
-
-
-def estimate_missing_games(config: ConfigView) -> int | None:
-    """Estimate the games needed before the next training job, from the samples per game so far."""
-    if config.fine_tuning_games_due is not None:
-        return config.fine_tuning_games_due
-    if config.new_rows is None or config.rows_due is None or not config.full_rows:
-        return None
-    return ceil(max(0, config.rows_due - config.new_rows) * config.games / config.full_rows)
 
 
 def _draw_training_status(
@@ -175,7 +166,7 @@ def _draw_training_status(
         rows.append(
             [dim("samples"), join(draw_bar(config.new_rows / config.rows_due, 10), samples)]
         )
-        if missing := estimate_missing_games(config):
+        if missing := config.games_until_training:
             rows.append([dim("next job"), f"after about {plural(missing, 'more game')}"])
     else:
         rows.append([dim("new games"), text.count(config.games_since_training)])

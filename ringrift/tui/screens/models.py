@@ -77,7 +77,7 @@ def _build_comparison(data: ClusterData) -> Table[ConfigView]:
         columns=[
             Column("CONFIG", lambda config: format_config_name(data, config)),
             build_gain_column("VS BUILT-IN", learning.get_builtin_lead),
-            Column("LEARNING", format_learning),
+            Column("TREND", format_learning),
             build_gain_column("PER DOUBLING", learning.get_current_gain),
             Column(
                 "NEXT DOUBLING",

@@ -1,10 +1,10 @@
-"""The Overview screen: problems or headline figures, configurations, nodes, events and work."""
+"""The Overview screen: the progress report, problems, configurations, nodes, events and work."""
 
 from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import inflect, plural
-from ringrift.present import text
+from ringrift.present import progress, text
 from ringrift.present.nodes import count_up
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
@@ -16,7 +16,6 @@ from ringrift.tui.draw.lines import (
     beside,
     dim,
     fit,
-    good,
     join,
     pad,
     panel,
@@ -25,7 +24,6 @@ from ringrift.tui.draw.lines import (
     split_width,
     stack,
     strong,
-    warn,
 )
 from ringrift.tui.draw.table import Column, Table, TableView
 from ringrift.tui.page import Frame, Page
@@ -35,29 +33,33 @@ from ringrift.tui.panels.curves import draw_loss_panel
 from ringrift.tui.panels.elo import draw_elo_panel
 from ringrift.tui.panels.events import build_event_table
 from ringrift.tui.panels.headline import draw_headline
-from ringrift.tui.panels.problems import build_problem_table
+from ringrift.tui.panels.problems import PROBLEM_TABLE, build_problem_table, draw_problems
 from ringrift.tui.panels.series import Window, choose_window
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import ConfigView, EventView, NodeView
 
 LOAD_WINDOW_S: Final = 7_200
+MIN_CHART_LINES: Final = 10
 MIN_LINES_FOR_CHARTS: Final = 18
 """With this many lines left below the tables, the Elo curve and a game are shown too."""
+MIN_LINES_BELOW_PROBLEMS: Final = 5
 MAX_SELFPLAY_JOBS_LISTED: Final = 3
 NODE_CELL_WIDTH: Final = 26
 
 
 def draw(frame: Frame) -> list[Line]:
-    is_roomy = frame.is_wide and frame.is_tall
-    if frame.data.problems:
+    top = draw_headline(frame)
+    has_problem = any(it.severity == "problem" for it in frame.data.problems.values())
+    is_requested = frame.plain or frame.state.focus == PROBLEM_TABLE
+    if has_problem or (frame.data.problems and is_requested):
         problems = frame.arrange(build_problem_table(frame.data))
-        top = frame.draw(problems, frame.width, max(4, frame.height // 3))
-    elif is_roomy:
-        top = draw_headline(frame, 10 if frame.height >= 50 else 6)
-    else:
-        top = []
-    height = frame.height - (len(top) + frame.gap if top else 0)
-    return stack(top, (_draw_wide if is_roomy else _draw_compact)(frame, height), gap=frame.gap)
+        if frame.focused is problems:
+            frame.subjects["config"] = frame.config  # `p` works while a problem is selected.
+        room = frame.height - len(top) - 2 * frame.gap - MIN_LINES_BELOW_PROBLEMS
+        top = stack(top, draw_problems(frame, problems, room), gap=frame.gap)
+    height = frame.height - len(top) - frame.gap
+    draw_rest = _draw_wide if frame.is_wide and frame.is_tall else _draw_compact
+    return stack(top, draw_rest(frame, height), gap=frame.gap)
 
 
 def _draw_wide(frame: Frame, height: int) -> list[Line]:
@@ -74,16 +76,16 @@ def _draw_two_columns(
     frame: Frame, width: int, height: int, *, has_chart_column: bool
 ) -> list[Line]:
     data = frame.data
-    left, right = split_width(width, 0.59, 0.41)
+    left, right = split_width(width, 0.7, 0.3)
     config_view = frame.arrange(_build_config_table(data))
     node_view = frame.arrange(_build_node_table(data, choose_window(frame, LOAD_WINDOW_S)))
     limit = min(height - 7, max(config_view.natural_height, height // 2))
-    node_lines = frame.draw(node_view, right, limit - 1)
     tables = beside(
         (frame.draw(config_view, left, limit), left),
-        ([*node_lines, join(" ", nodes.summarize_capacity(data))], right),
+        (frame.draw(node_view, right, limit), right),
     )
     rest = height - len(tables) - 1
+    left, right = split_width(width, 0.59, 0.41)
     if rest < MIN_LINES_FOR_CHARTS:
         first, second = _draw_events(frame, left, rest), _draw_work(data, right, rest)
     elif has_chart_column:
@@ -104,7 +106,7 @@ def _draw_compact(frame: Frame, height: int) -> list[Line]:
     data, width, gap = frame.data, frame.width, frame.gap
     node_lines = _draw_node_grid(frame, 3 if height < 24 else 6)
     config_view = frame.arrange(_build_config_table(data))
-    config_height = max(3, height - len(node_lines) - 3 - 2 * gap)
+    config_height = max(3, height - len(node_lines) - gap)
     blocks = [frame.draw(config_view, width, config_height), node_lines]
 
     def count_spare_lines() -> int:
@@ -112,7 +114,8 @@ def _draw_compact(frame: Frame, height: int) -> list[Line]:
 
     if count_spare_lines() >= 7:
         blocks.append(_draw_work(data, width, min(3 + 3 * gap, count_spare_lines() - 3)))
-    if (chart := min(20, count_spare_lines() - 3 - gap)) >= 10:
+    if count_spare_lines() >= MIN_CHART_LINES:
+        chart = max(MIN_CHART_LINES, min(20, count_spare_lines() - 3 - gap))
         left, right = split_width(width, 0.55, 0.45)
         elo = draw_elo_panel(frame, frame.config, left, chart)
         blocks.append(beside((elo, left), (draw_recent_game(frame, right, chart), right)))
@@ -120,60 +123,42 @@ def _draw_compact(frame: Frame, height: int) -> list[Line]:
 
 
 def _build_config_table(data: ClusterData) -> Table[ConfigView]:
-    gains, champions = data.models.gains, data.models.recent_champions
-    largest = max((gain.elo for gain in gains.values()), default=0.0)
+    def format_learning(config: ConfigView) -> Span:
+        gain = progress.average_gain([config])
+        style = theme.DIM if gain is None else configs.get_gain_style(gain)
+        style = theme.BAD if config.learning == "worse" else style
+        return Span(progress.format_learning_cell(config), style)
 
-    def format_gain(config: ConfigView) -> Span:
-        gain = gains.get(config.name)
-        if gain is None or not gain.standard_error:
-            return dim(f"{text.UNKNOWN} ")
-        if not gain.is_significant:
-            return dim(f"{gain.elo:+.0f}~")
-        return (good if gain.elo > 0 else warn)(f"{gain.elo:+.0f} ")
-
-    def draw_trend(config: ConfigView) -> Line:
-        if config.waits_for is not None:
-            return join(dim(f"after {config.waits_for}"))
-        elos = [model.rating.elo or 0.0 for model in champions.get(config.name, ())]
-        if len(elos) < 2:
-            return []
-        rises = [max(0.0, elo - elos[0]) for elo in elos]
-        top = max(largest, *rises)
-        earlier = draw_sparkline(rises, 11, top, theme.LOAD_RAMP[1:2])
-        return earlier + draw_sparkline(rises[-1:], 1, top, theme.LOAD_RAMP[-1:])
-
-    def draw_stages(config: ConfigView) -> Line:
-        return separate([configs.get_stage_age(config, s).symbol for s in configs.STAGES], " ")
+    def get_gain(config: ConfigView) -> float | None:
+        gain = progress.average_gain([config])
+        return None if gain is None else gain.elo
 
     return Table(
         name=configs.CONFIG_TABLE,
         title="CONFIGURATIONS",
         columns=[
             Column("CONFIG", lambda config: configs.format_config_name(data, config)),
+            Column("LEARNING", format_learning, get_gain),
+            Column("SERVED", progress.format_served, lambda c: c.served_generation, drop=1),
             Column(
-                "ELO ±95%",
-                lambda c: configs.format_rating(c.champion_rating),
-                configs.get_champion_elo,
-                True,
+                "ELO",
+                lambda config: configs.format_rating(config.served_rating),
+                lambda config: config.served_rating and config.served_rating.elo,
+                right=True,
+                drop=2,
             ),
-            Column(
-                "24 H ", format_gain, lambda c: gains[c.name].elo if c.name in gains else None, True
-            ),
-            Column("LEARNING", configs.format_learning, drop=4),
-            Column("TREND", draw_trend, drop=3),
             Column(
                 "GAMES/H",
                 lambda config: nodes.format_optional(text.hourly(config.current_games_per_s)),
                 lambda config: config.current_games_per_s,
                 right=True,
-                drop=2,
+                drop=3,
             ),
-            Column("S T E P", draw_stages),
-            Column("BOTTLENECK", configs.format_bottleneck, drop=1),
+            Column("NEXT", progress.format_next_step, flex=26),
         ],
         rows=data.status.configs,
         key=lambda config: config.name,
-        note=join(dim("stage age "), configs.STAGE_LEGEND),
+        note="Elo gained since the starting model ± 95% margin",
         empty="No game configurations yet",
         subjects=lambda config: {"config": config.name},
         is_fault=lambda config: config.name in data.worst_problems,
@@ -181,11 +166,12 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
 
 
 def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
-    def format_speed(node: NodeView) -> Span:
+    def format_speed(node: NodeView) -> Content:
         state = nodes.format_node_state(data, node)
+        speed = nodes.format_optional(text.hourly(node.games_per_s))
         if state.style == theme.DIM:
-            return nodes.format_optional(text.hourly(node.games_per_s))
-        return state._replace(text=state.text[2:])
+            return speed
+        return separate([state._replace(text=state.text[2:]), speed if node.games_per_s else ""])
 
     return Table(
         name="nodes",
