@@ -82,8 +82,9 @@ def _describe_leadership(status: StatusView, names: Mapping[str, str]) -> Iterat
     yield "no leader" if leader is None else f"leader {names.get(leader, leader)}"
     up = count_up(status, voters=True)
     yield f"{up}/{len(status.voters)} voters up, quorum is {count_quorum(len(status.voters))}"
+    yield f"from {status.name} ({status.profile})"
+    yield f"up {text.age(status.uptime_s)}"
     yield f"term {status.term}"
-    yield f"reported by {status.name} ({status.profile}), up {text.age(status.uptime_s)}"
 
 
 def _describe_nodes(status: StatusView, names: Mapping[str, str]) -> Iterator[str]:
