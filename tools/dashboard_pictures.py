@@ -2,8 +2,8 @@
 
     python -m tools.dashboard_pictures /var/lib/ringrift
 
-The nodes run on loopback and train `hex8_2p` from random weights. The same command resumes their
-run. Some pictures show the directory, so choose one that a server would use.
+The nodes run on loopback and train three configurations from random weights. The same command
+resumes their run. Some pictures show the directory, so choose one that a server would use.
 """
 
 import argparse
@@ -27,11 +27,15 @@ PICTURES = Path(__file__).parents[1] / "docs/pictures"
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 FIRST, SECOND, THIRD = "atlas", "forge", "harbor"
 PORT_OFFSETS = {FIRST: 100, SECOND: 200, THIRD: 300}
+JOINING = "quarry"
+PEER_PORT = 8775
 TIMEOUT_S = 300.0
 ENVIRONMENT = os.environ | {
     "RINGRIFT_PEERS_LISTEN": "127.0.0.1",
     "RINGRIFT_DISCOVERY_MDNS": "false",
     "RINGRIFT_DISCOVERY_TAILSCALE": "false",
+    "RINGRIFT_PIPELINE_CONFIGS": "hex8_2p,square8_2p,hex8_3p",
+    "RINGRIFT_PIPELINE_TRANSFER": "false",
     "RINGRIFT_WORKER_SLOTS": "1",
 }
 
@@ -57,6 +61,7 @@ HEALTHY_PICTURES = (
     Picture("games", "games"),
     Picture("settings", "settings"),
 )
+JOIN_PICTURES = (Picture("join-request", "overview", size=(100, 24)),)
 OUTAGE_PICTURES = (Picture("problem", "overview"), Picture("events", "events"))
 
 
@@ -83,6 +88,21 @@ def run_node(data: Path) -> Generator[subprocess.Popen[bytes]]:
             yield node
         finally:
             node.send_signal(signal.SIGINT)
+
+
+@contextmanager
+def request_to_join(data: Path) -> Generator[None]:
+    """Keep a join request open. The command needs a terminal, on which it awaits its answer."""
+    voter = f"127.0.0.1:{PEER_PORT + PORT_OFFSETS[FIRST]}"
+    command = (*RINGRIFT, "join", "--at", voter, "--name", data.name, "--data", data)
+    terminal, device = os.openpty()
+    with subprocess.Popen(command, env=ENVIRONMENT, stdin=device, stderr=device) as joining:
+        try:
+            yield
+        finally:
+            joining.send_signal(signal.SIGINT)
+    os.close(device)
+    os.close(terminal)
 
 
 def await_status(data: Path, goal: str, is_reached: Callable[[StatusView], bool]) -> None:
@@ -137,6 +157,10 @@ def main() -> None:
         time.sleep(60 * options.minutes)
         await_status(first, "a healthy cluster", lambda status: status.problems == ())
         save_pictures(first, HEALTHY_PICTURES, options.out)
+        with request_to_join(directory / JOINING):
+            await_status(first, "the join request", lambda status: bool(status.join_requests))
+            save_pictures(first, JOIN_PICTURES, options.out)
+        await_status(first, "its withdrawal", lambda status: not status.join_requests)
         nodes[THIRD].send_signal(signal.SIGINT)
         await_status(
             first,

@@ -9,18 +9,21 @@ from ringrift.engine.trace import new_start
 from ringrift.ops.play import open_builtin
 from ringrift.play.app import PlayApp
 from ringrift.play.controller import Controller
-from ringrift.play.seats import HUMAN
+from ringrift.play.seats import HUMAN, choose_fair_seat
 from ringrift.play.session import Session
 from ringrift.tui.svg import position_text
 
 PICTURE = Path(__file__).parents[1] / "docs/pictures/play-hex8.svg"
+LEVEL = 3
+"""The README shows the picture below `ringrift play --level 3`."""
 
 
 def play_opening(config: str, players: int, turns: int) -> Controller:
-    """Let the built-in model play every seat, until seat 1 is about to move a stack."""
-    seats = (HUMAN, *[builtin.NAME] * (players - 1))
+    """Let the built-in model play every seat, until the human is about to move a stack."""
+    own = choose_fair_seat(players)
+    seats = tuple(HUMAN if seat == own else builtin.NAME for seat in range(1, players + 1))
     models = {builtin.NAME: open_builtin(config)}
-    session = Session(new_start(config, False), (), seats, 5, models, level=2)
+    session = Session(new_start(config, False), (), seats, 5, models, level=LEVEL)
     game = session.game
     while session.legal:
         advice = session.think()
