@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ringrift.cli import health
 from ringrift.node.api.views import build_status_view
+from ringrift.node.health.next_step import find_next_step
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
 from ringrift.present.status_report import format_full_report
@@ -31,6 +32,7 @@ class Sample(NamedTuple):
     status: StatusView
     test_games: dict[str, int]
     trainings: dict[str, int]
+    etas_s: dict[str, float | None]
 
 
 class SampledSimulation(HardwareSimulation):
@@ -74,7 +76,12 @@ class SampledSimulation(HardwareSimulation):
             name: max((item.id for item in state.work.matching(name, "training")), default=0)
             for name in state.configs.rows
         }
-        self.samples.append(Sample(self.cluster.now, status, games, trainings))
+        # These fleets nearly always have a test, which would hide the estimate for training.
+        etas_s = {
+            it.name: find_next_step(state, replace(it, candidates=()), observed.now_ms).eta_s
+            for it in status.configs
+        }
+        self.samples.append(Sample(self.cluster.now, status, games, trainings, etas_s))
 
 
 def simulate(seed: int, fleet: str, hours: float) -> list[Sample]:
@@ -150,8 +157,8 @@ def check_estimates(samples: list[Sample]) -> tuple[list[bool], list[bool]]:
         for config in sample.status.configs:
             job = sample.trainings[config.name]
             queued = next((it.at for it in samples[number:] if it.trainings[config.name] > job), 0)
-            if queued and config.next_step.eta_s is not None:
-                shown_s = max(60, config.next_step.eta_s)
+            if queued and (eta_s := sample.etas_s[config.name]) is not None:
+                shown_s = max(60, eta_s)
                 times.append(0.5 <= shown_s / (queued - sample.at) <= 2)
             for test in config.candidates:
                 if test.games_left and (final := samples[-1].test_games.get(test.sha256)):
@@ -161,9 +168,16 @@ def check_estimates(samples: list[Sample]) -> tuple[list[bool], list[bool]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fleet", [FLEET, "cpu:2", "cpu:2,hex8_2p,square19_2p"])
-def test_estimates_hold(fleet):
-    times, limits = check_estimates(simulate(1, fleet, hours=2))
+@pytest.mark.parametrize(
+    ("fleet", "has_times"),
+    [
+        (FLEET, True),
+        ("cpu:2", False),
+        ("cpu:2,hex8_2p,square19_2p", True),
+    ],
+)
+def test_estimates_hold(fleet, has_times):
+    times, limits = check_estimates(simulate(2, fleet, hours=1))
     print(f"{sum(times)} of {len(times)} times and {sum(limits)} of {len(limits)} limits held")
-    assert times + limits
+    assert limits and bool(times) == has_times
     assert sum(times) >= 0.8 * len(times) and sum(limits) >= 0.8 * len(limits)

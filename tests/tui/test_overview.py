@@ -5,7 +5,9 @@ import re
 import pytest
 from msgspec.structs import replace
 
+from ringrift.node.health.next_step import find_next_step
 from ringrift.node.state import commands as c
+from ringrift.present.progress import format_next_step
 from ringrift.present.status_report import format_screen
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.tui.glossary import explain_screen
@@ -19,7 +21,7 @@ from ringrift.wire.views import (
     TrendView,
 )
 from tests.support.node.api.views import make_status, start_from_builtin
-from tests.support.node.state.cluster import CONFIG
+from tests.support.node.state.cluster import CONFIG, Ledger
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import CONFIGS, SyntheticCluster
 
@@ -81,6 +83,25 @@ def test_next_step_follows_the_pipeline():
     assert read_next_step() == "verdict within 960 games"
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert "paused" in read_next_step()
+
+
+def test_training_has_a_time_only_while_every_configuration_can_play():
+    ledger = Ledger.bootstrap()
+    item = ledger.add()
+    claim = ledger.claim().claim
+    for number in range(5):
+        ledger.clock_offset_ms += 60_000
+        ledger.register(number + 1, item, claim)
+    config = replace(make_status(ledger).configs[0], fine_tuning_games_due=96)
+
+    def describe():
+        step = find_next_step(ledger.state, config, ledger.entries[-1].at_ms)
+        return format_next_step(replace(config, next_step=step))
+
+    assert describe() == "training in about 3 min"
+    for name in CONFIGS:
+        ledger.do(c.SetConfigMode(config=name, mode="active", by="n"))
+    assert describe() == "training in 96 games"
 
 
 @pytest.mark.parametrize("size", SIZES)

@@ -7,7 +7,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ConfigView, NextStepView
 
 RATE_WINDOW_MS: Final = 3_600_000
-"""Configurations take turns, so the current speed says little about the coming minutes."""
+"""Jobs and shards come in bursts, so the current speed says little about the coming minutes."""
 MIN_RATE_SHARDS: Final = 4
 MAX_RATE_SHARDS: Final = 50
 
@@ -27,8 +27,15 @@ def find_next_step(state: ClusterState, config: ConfigView, now_ms: int) -> Next
     games = config.games_until_training
     if games == 0:
         return NextStepView("queued")
-    rate = _measure_games_per_s(state, config.name, now_ms)
+    rate = None if _configs_take_turns(state) else _measure_games_per_s(state, config.name, now_ms)
     return NextStepView("selfplay", games, games / rate if games and rate else None)
+
+
+def _configs_take_turns(state: ClusterState) -> bool:
+    """Return whether there are fewer slots than configurations, whose next turn is then unknown."""
+    boots = (row.boot_record for row in state.members.nodes() if row.is_schedulable)
+    slots = sum(it.abilities.slots for it in boots if it and "selfplay" in it.abilities.kinds)
+    return slots < sum(map(state.configs.is_active, state.configs.rows))
 
 
 def _measure_games_per_s(state: ClusterState, config: str, now_ms: int) -> float | None:
