@@ -35,9 +35,16 @@ def _is_builtin(config: ConfigView, model: str | None) -> bool:
     return model is not None and config.trend is not None and model == config.trend.builtin_model
 
 
+def has_report(configs: Sequence[ConfigView]) -> bool:
+    """Return False for an older node, and until a node has fitted its ratings."""
+    return any(config.trend is not None and config.trend.builtin_model for config in configs)
+
+
 def describe_gain(configs: Sequence[ConfigView]) -> str:
     """State the newest measured gain and its basis, or else what the first one is waiting for."""
     gain = average_gain(configs)
+    if not has_report(configs):
+        return text.UNKNOWN
     if gain is None:
         is_trained = any(config.generation > 1 for config in configs)
         awaited = "a new model's matches" if is_trained else "generation 2"
@@ -63,7 +70,7 @@ def format_learning_cell(config: ConfigView) -> str:
     parts = [] if latest is None else [format_gain(latest.gain)]
     if config.is_scheduled and config.learning not in (None, "too_little_data"):
         parts.append(format_learning(config))
-    return " ".join(parts) or "not measured yet"
+    return " ".join(parts) or ("not measured yet" if has_report([config]) else text.UNKNOWN)
 
 
 def format_served(config: ConfigView) -> str:
@@ -82,6 +89,8 @@ def describe_served(configs: Sequence[ConfigView]) -> str:
         return "nothing yet"
     if len(configs) == 1:
         return format_served(served[0]).replace("gen ", "generation ")
+    if not has_report(configs):
+        return plural(len(served), "model")
     builtin = sum(_is_builtin(config, config.cpu_champion) for config in served)
     counts = {"own": len(served) - builtin, BUILTIN: builtin}
     parts = [f"{count} {origin}" for origin, count in counts.items() if count]

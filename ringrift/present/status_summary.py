@@ -46,11 +46,16 @@ def format_summary(status: StatusView) -> str:
 def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
     """Return the summary's topics, omitting those that have nothing to report."""
     configs = list_trained_configs(status)
-    served = f"serving {progress.describe_served(configs)}"
+    report = [Topic("Models", summarize_learning(status))]
+    if progress.has_report(configs):
+        served = f"serving {progress.describe_served(configs)}"
+        report = [
+            Topic("Progress", [progress.describe_gain(configs)]),
+            Topic("Models", [*summarize_learning(status), served]),
+            Topic("Next", [progress.describe_next_step(status)]),
+        ]
     topics = (
-        Topic("Progress", [progress.describe_gain(configs)]),
-        Topic("Models", [*summarize_learning(status), served]),
-        Topic("Next", [progress.describe_next_step(status)]),
+        *report,
         Topic("To do", [] if status.problems else [progress.advise(status)]),
         Topic("Cluster", list(_describe_leadership(status, names))),
         Topic("Nodes", list(_describe_nodes(status, names))),

@@ -69,6 +69,10 @@ def test_gain_is_the_mean_of_the_measured_configurations(size, builtin, start):
         assert re.search(rf"{first.name} +\+60 ±25", shown)
 
 
+def test_gain_that_an_older_node_does_not_report_is_unknown():
+    assert not any("measured" in shown or " own " in shown for shown in read_both(SIZES[1]))
+
+
 def test_next_step_follows_the_pipeline():
     ledger = start_from_builtin("a" * 64)
 
