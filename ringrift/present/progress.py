@@ -131,6 +131,8 @@ def describe_next_step(status: StatusView) -> str:
         return text.UNKNOWN
     config = min(configs, key=_rank_next_step)
     step = format_next_step(config)
+    if any(test.state == "budget" for test in config.candidates):
+        step += " · its test waits for budget"
     return step if len(configs) == 1 else f"{config.name}: {step}"
 
 

@@ -49,6 +49,7 @@ TERMS: Final = (
     Term("built-in", "The model that ships with this release."),
     Term("served", "The model that `ringrift serve` uses: the CPU champion."),
     Term("verdict", "The end of a candidate's test. Most tests need fewer games."),
+    Term("budget", "Tests use at most pipeline.evaluation_share of the time.", "for budget"),
     Term("gen", "Generation: a model's number within its configuration.", r"\bgen\b"),
     Term("config", "A board and a player count: hex8_2p is hex8 for two.", r"_\dp|\bconfig\b"),
     Term("games/h", "Self-play games per hour, in the jobs that are running."),

@@ -1,5 +1,6 @@
 """The Overview says whether the cluster is healthy, whether it is learning and what to do."""
 
+import dataclasses
 import re
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.node.health.next_step import find_next_step
 from ringrift.node.state import commands as c
-from ringrift.present.progress import format_next_step
+from ringrift.present.progress import describe_next_step, format_next_step
 from ringrift.present.status_report import format_screen
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.tui.glossary import explain_screen
@@ -20,7 +21,7 @@ from ringrift.wire.views import (
     MeasuredGainView,
     TrendView,
 )
-from tests.support.node.api.views import make_status, start_from_builtin
+from tests.support.node.api.views import make_observation, make_status, start_from_builtin
 from tests.support.node.state.cluster import CONFIG, Ledger
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import CONFIGS, SyntheticCluster
@@ -85,6 +86,8 @@ def test_next_step_follows_the_pipeline():
     assert read_next_step() == "verdict within 1,000 games"
     ledger.record(candidate, "a" * 64, 5, 10, 5)
     assert read_next_step() == "verdict within 960 games"
+    delayed = dataclasses.replace(make_observation(), over_budget=frozenset([candidate]))
+    assert "waits for budget" in describe_next_step(make_status(ledger, delayed))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert "paused" in read_next_step()
 
