@@ -80,7 +80,8 @@ class TrendView(View, frozen=True):
     """How a game configuration's strength develops. Unknown values are None.
 
     Attributes:
-        per_doubling: The recent gain per doubling of games.
+        per_doubling: The recent gain per doubling of games, including those of a built-in model
+            that training started from.
         from_games: The game count of the first model that `per_doubling` covers.
         to_games: The game count of the last.
         builtin: The built-in model's rating.

@@ -7,6 +7,12 @@ from ringrift.train.stats.rating import RatingFit
 from ringrift.wire.views import GainView, MeasuredGainView, ModelView
 
 
+def find_starting_model(rated: Sequence[ModelView]) -> ModelView:
+    """Return the latest imported champion, or else the oldest model."""
+    imports = (it for it in reversed(rated) if it.training is None and it.was_champion)
+    return next(imports, rated[0])
+
+
 def measure_latest_gain(rated: Sequence[ModelView], fit: RatingFit) -> MeasuredGainView | None:
     """Compare the newest trained model of the champion's track with the starting model.
 
@@ -18,8 +24,7 @@ def measure_latest_gain(rated: Sequence[ModelView], fit: RatingFit) -> MeasuredG
     """
     if not rated:
         return None
-    imports = (it for it in reversed(rated) if it.training is None and it.was_champion)
-    start = next(imports, rated[0])
+    start = find_starting_model(rated)
     trained = [it for it in rated if it.training is not None and it.generation > start.generation]
     if not trained:
         return None

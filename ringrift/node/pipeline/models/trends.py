@@ -7,7 +7,8 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.models.gains import measure_latest_gain
+from ringrift.builtin.history import count_builtin_games
+from ringrift.node.pipeline.models.gains import find_starting_model, measure_latest_gain
 from ringrift.train.stats.curve import Checkpoint, Estimate, Slope, measure_slope, smooth_ratings
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.train.stats.rating import RatingFit
@@ -32,11 +33,12 @@ def analyze_ratings(
     """Return a configuration's rated models with their points on the curve, and its trend."""
     champion = next((model for model in rated if model.status == "champion"), None)
     trained = [model for model in rated if model.training is not None and model.games_seen > 0]
-    # Another architecture starts from other weights, so its models are not neighbors.
+    earlier = count_builtin_games(find_starting_model(rated).sha256) if rated else 0
+    # Another architecture learns at another speed, so its models are not neighbors.
     lineages: dict[tuple[str, str | None], list[ModelView]] = {}
     for model in trained:
         lineages.setdefault((model.track, model.architecture), []).append(model)
-    curves = {key: _fit_curve(fit, models) for key, models in lineages.items()}
+    curves = {key: _fit_curve(fit, models, earlier) for key, models in lineages.items()}
     smoothed = {name: it for curve in curves.values() for name, it in curve.smoothed.items()}
     gap_errors: dict[str, float] = {}
     if champion is not None:
@@ -53,7 +55,10 @@ def analyze_ratings(
     if leading and (slope := curves[leading[-1].track, leading[-1].architecture].slope):
         gain = GainView(*slope.gain)
         trend = replace(
-            trend, per_doubling=gain, from_games=slope.from_games, to_games=slope.to_games
+            trend,
+            per_doubling=gain,
+            from_games=slope.from_games - earlier,
+            to_games=slope.to_games - earlier,
         )
     rated = list(map(annotate, rated))
     packaged = load_builtin_rating(config)
@@ -61,9 +66,9 @@ def analyze_ratings(
     return rated, replace(trend, builtin_model=packaged and packaged.sha256, latest=latest)
 
 
-def _fit_curve(fit: RatingFit, models: Sequence[ModelView]) -> _Curve:
+def _fit_curve(fit: RatingFit, models: Sequence[ModelView], earlier_games: int) -> _Curve:
     ordered = sorted(models, key=lambda model: model.games_seen)
-    points = tuple(Checkpoint(model.sha256, model.games_seen) for model in ordered)
+    points = tuple(Checkpoint(it.sha256, earlier_games + it.games_seen) for it in ordered)
     known = _curves.setdefault(fit, {})
     if points not in known:
         smoothed = zip((it.name for it in points), smooth_ratings(fit, points), strict=True)

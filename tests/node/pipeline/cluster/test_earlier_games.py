@@ -7,6 +7,7 @@ from ringrift.builtin import get_model_path
 from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.scaling import count_lineage_samples
 from ringrift.node.pipeline.models.growth import count_plateaus
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     compute_training_window,
@@ -55,3 +56,17 @@ def test_learning_rate_falls_if_the_builtin_model_stays_unbeaten(model, plateaus
     champion = ledger.state.models.rows[model]
     assert count_plateaus(ledger.state, champion, "", 1_000_000) == 0
     assert count_plateaus(ledger.state, champion, "", 20_000_000) == plateaus
+
+
+def test_gain_per_doubling_counts_the_earlier_games():
+    def measure_trend(start):
+        ledger = import_model(Ledger.bootstrap(), start)
+        ledger.record(start, "anchor-32", 500, 4_600, 3_900)
+        for number in range(1, 6):
+            model = ledger.publish(10 + number, games=10_000 * number)
+            ledger.record(model, "anchor-32", 500, 4_600 - 300 * number, 3_900 + 300 * number)
+        return build_models_view(snapshot_registry(ledger.state, {}), 0).trends[CONFIG]
+
+    own, inherited = map(measure_trend, (sha(2), BUILTIN))
+    assert inherited.per_doubling.elo > 3 * own.per_doubling.elo > 0
+    assert (inherited.from_games, inherited.to_games) == (10_000, 50_000)
