@@ -82,13 +82,14 @@ wheel: $(VENV)/.dev  ## build dist/*.whl with kernels precompiled for this CPU t
 
 check: lint test test-extended  ## run all checks that a change must pass
 
-$(VENV)/bin/python:
+# The target is pip, because a failed or interrupted `venv` has already created bin/python.
+$(VENV)/bin/pip:
 	@$(PYTHON) -m tools.select_software python || \
 	    { echo "Or choose an installed Python: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 2; }
-	$(PYTHON) -m venv $(VENV)
+	$(PYTHON) -m venv $(VENV) || { rm -f $(BIN)/python*; exit 2; }
 
 # --no-compile saves about a minute; Python compiles each module on first import instead.
-$(VENV)/.runtime: $(VENV)/bin/python pyproject.toml constraints.txt
+$(VENV)/.runtime: $(VENV)/bin/pip pyproject.toml constraints.txt
 	$(BIN)/python -m pip install --quiet --no-compile --disable-pip-version-check -c constraints.txt -e . $(TORCH)
 	@touch $@
 

@@ -1,0 +1,29 @@
+"""`make` recovers from a failed installation."""
+
+import subprocess
+
+from tests.support.paths import ROOT
+
+# Like Debian's Python without python3-venv, it creates bin/python and then fails to install pip.
+PYTHON = """#!/bin/sh
+[ "$2" = venv ] || exit 0
+mkdir -p "$3/bin" && ln -sf /bin/sh "$3/bin/python" && [ -e has-ensurepip ] && touch "$3/bin/pip"
+"""
+
+
+def test_environment_is_created_again_after_venv_has_failed(tmp_path):
+    python = tmp_path / "python"
+    python.write_text(PYTHON)
+    python.chmod(0o755)
+    for name in ("pyproject.toml", "constraints.txt"):
+        (tmp_path / name).touch()
+
+    def make() -> int:
+        variables = (f"PYTHON={python}", "TORCH=")
+        command = ["make", "-f", ROOT / "Makefile", ".venv/.runtime", *variables]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True).returncode
+
+    assert make() != 0
+    (tmp_path / "has-ensurepip").touch()
+    make()
+    assert (tmp_path / ".venv/bin/pip").exists()
