@@ -9,7 +9,7 @@ PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 # pip's arguments for the PyTorch build that suits the NVIDIA driver and GPUs. Empty for PyPI's build.
 TORCH ?= $(shell $(BIN)/python -m tools.select_software torch)
 
-.PHONY: up test test-extended test-arm integration check lint generate docs nightly mutate soak soak-models wheel clean
+.PHONY: up test test-extended test-arm test-minimum integration check lint generate docs nightly mutate soak soak-models wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test test-extended test-arm: export PYTHONDONTWRITEBYTECODE =
@@ -28,6 +28,16 @@ test-arm: build/arm/python  ## compare x86-64 with emulated ARM (Debian 12)
 
 build/arm/python: $(VENV)/.dev tests/arm/install.sh
 	bash tests/arm/install.sh $(@D) $(BIN)/python
+
+test-minimum: build/minimum/.installed  ## create a cluster and train a model with the oldest accepted dependencies
+	rm -rf build/minimum/run
+	build/minimum/bin/python -m tests.minimum build/minimum/run
+
+build/minimum/.installed: $(VENV)/.dev
+	$(BIN)/python -m venv --clear $(@D)
+	$(BIN)/python -m tools.minimum_versions > $(@D)/constraints.txt
+	$(@D)/bin/python -m pip install --quiet --no-compile --disable-pip-version-check -c $(@D)/constraints.txt -e .
+	@touch $@
 
 integration: $(VENV)/.dev  ## run the tests that use network namespaces and real servers (Linux, root)
 	@sh tests/integration/install.sh
@@ -48,7 +58,7 @@ generate: $(VENV)/.dev  ## regenerate the synchronous client, then the reference
 docs: $(VENV)/.dev  ## regenerate the reference pages in docs/reference
 	@$(BIN)/python -m tools.docgen
 
-nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and randomized engine tests
+nightly: $(VENV)/.dev test-minimum  ## run the slow tests, long cluster simulations and randomized engine tests
 	$(BIN)/ringrift sim --seeds 2000 --nodes 5
 	$(BIN)/ringrift sim --seeds 200 --nodes 7
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver

@@ -1,8 +1,11 @@
-"""`make` recovers from a failed installation."""
+"""`make` recovers from a failed installation, and pip accepts no untested old version."""
 
 import subprocess
 
+import pytest
+
 from tests.support.paths import ROOT
+from tools.minimum_versions import pin_minimum, read_project
 
 # Like Debian's Python without python3-venv, it creates bin/python and then fails to install pip.
 PYTHON = """#!/bin/sh
@@ -27,3 +30,12 @@ def test_environment_is_created_again_after_venv_has_failed(tmp_path):
     (tmp_path / "has-ensurepip").touch()
     make()
     assert (tmp_path / ".venv/bin/pip").exists()
+
+
+def test_every_dependency_has_a_lower_bound():
+    project = read_project()
+    for requirement in (*project["dependencies"], *project["optional-dependencies"]["dev"]):
+        assert "==" in pin_minimum(requirement)
+    assert pin_minimum("torch>=2.9.1,<2.17") == "torch==2.9.1"
+    with pytest.raises(ValueError, match="no lower bound"):
+        pin_minimum("rich<16")
