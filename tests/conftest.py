@@ -39,6 +39,7 @@ os.environ["CUDA_VISIBLE_DEVICES"] = ""
 
 # Tests replace HOME, and must not create data directories beside the developer's own.
 os.environ.pop("XDG_DATA_HOME", None)
+os.environ.pop("SUDO_USER", None)
 
 # The default renderer spends 0.1 s on highlighting each traceback.
 structlog.configure(

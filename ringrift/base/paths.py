@@ -74,20 +74,22 @@ def find_xdg_directory(variable: str) -> Path | None:
     return directory if directory.is_absolute() else None
 
 
-def list_data_roots() -> list[Path]:
+def list_data_roots(home: Path | None = None) -> list[Path]:
     """Return the parents of default data directories. New directories belong in the last one.
+
+    `home` replaces this account's home directory.
 
     Raises:
         RuntimeError: The home directory is unknown, and `XDG_DATA_HOME` is not set.
     """
     configured = find_xdg_directory("XDG_DATA_HOME")
     try:
-        homes = [Path.home() / ".local" / "share", configured]
+        homes = [(home or Path.home()) / ".local" / "share", configured]
     except RuntimeError:
         if configured is None:
             raise
         homes = [configured]
-    return [home / "ringrift" for home in dict.fromkeys(homes) if home is not None]
+    return [each / "ringrift" for each in dict.fromkeys(homes) if each is not None]
 
 
 def find_data_directory(name: str) -> Path:

@@ -17,6 +17,7 @@ from ringrift.cli.shared.output import Console, json_result, warn
 from ringrift.cli.shared.target import Target, open_client
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import is_user_directory
+from ringrift.location.accounts import require_owner
 from ringrift.location.locate import Need, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE
 
@@ -71,6 +72,7 @@ def import_files(
                 raise UserError(
                     f"{directory} holds no node. Run the import on a machine with a running node"
                 )
+            require_owner(directory)
             client = stack.enter_context(open_client(Target(profile, directory)))
             floor_bytes = load_settings(
                 profile or DEFAULT_PROFILE, os.environ

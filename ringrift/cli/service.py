@@ -42,7 +42,8 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
-from ringrift.location.locate import locate_usable
+from ringrift.location.locate import locate
+from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.ops.node_processes import find_node_processes
 from ringrift.ops.service import (
     check_membership,
@@ -290,7 +291,9 @@ def build_spec(options: ServiceOptions, command: tuple[str, ...] = ()) -> Servic
             if command:
                 data = get_task_directory(name)
             else:
-                data = locate_usable(options.profile, options.data, warn)
+                # The service runs as `account`, so this process need not own the directory.
+                found = locate(options.profile, options.data, warn)
+                data = resolve_data_directory(DEFAULT_PROFILE, found)
         executable = options.executable
         return ServiceSpec(
             name=name,

@@ -7,6 +7,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 from ringrift.base.paths import list_data_roots
+from ringrift.location.accounts import build_sudo_error, find_sudo_account, require_owner
 from ringrift.location.contents import holds_node, holds_user_credentials, is_member, is_unserved
 from ringrift.location.paths import (
     DEFAULT_PROFILE,
@@ -56,7 +57,8 @@ def locate(
         need: What the caller needs from the directory.
 
     Raises:
-        PathError: Several directories qualify, or the home directory is unknown.
+        PathError: Several directories qualify, the home directory is unknown, or only the account
+            that ran sudo has a node.
     """
     default = resolve_directory(profile or DEFAULT_PROFILE, data)
     if data is not None:
@@ -83,6 +85,7 @@ def locate(
             f"This machine has several data directories. Add {_format_choices(matches)}"
         )
     if not matches:
+        reject_sudo_beside_node()
         return default
 
     (selected,) = matches
@@ -98,13 +101,32 @@ def locate(
 def locate_usable(
     profile: str | None, data: Path | None, warn: Callable[[str], None], need: Need = Need.NODE
 ) -> Path:
-    """Like `locate`, but also raise `PathError` if the path is too long for the node's socket."""
-    return resolve_data_directory(DEFAULT_PROFILE, locate(profile, data, warn, need))
+    """Like `locate`, but also raise `PathError` if the caller must not use the directory.
+
+    The path must be short enough for the node's socket, and a caller that may write files must own
+    them. Any account with the permission may use a node's socket.
+    """
+    directory = resolve_data_directory(DEFAULT_PROFILE, locate(profile, data, warn, need))
+    # Every use of credentials may renew them, unless they are read-only.
+    if need is Need.NODE or (
+        os.access(directory, os.W_OK)
+        and (need is Need.CREDENTIALS or holds_user_credentials(NodePaths(directory)))
+    ):
+        require_owner(directory)
+    return directory
 
 
 def list_other_directories(data: Path) -> list[NodePaths]:
     """List the default directories except `data`."""
     return [NodePaths(each) for each in _remove_aliases([data, *list_default_directories()])[1:]]
+
+
+def reject_sudo_beside_node() -> None:
+    """Raise `PathError` if the account that ran sudo has a node or credentials."""
+    if (account := find_sudo_account()) is not None:
+        for paths in map(NodePaths, list_default_directories(account.home)):
+            if holds_node(paths) or holds_user_credentials(paths):
+                raise build_sudo_error(account, paths.data)
 
 
 def _remove_aliases(directories: Sequence[Path]) -> list[Path]:

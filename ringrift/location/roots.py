@@ -26,20 +26,22 @@ def remember_root(data: Path) -> None:
             (home / LINKS / name).symlink_to(data.parent)
 
 
-def list_roots() -> list[Path]:
+def list_roots(home: Path | None = None) -> list[Path]:
     """Return this environment's roots, `XDG_DATA_HOME` first, followed by the recorded roots.
+
+    `home` replaces this account's home directory.
 
     Raises:
         RuntimeError: See `list_data_roots`.
     """
-    current = list_data_roots()
+    current = list_data_roots(home)
     recorded = [link.readlink() for link in _list_entries(current[0] / LINKS) if link.is_symlink()]
     return list(dict.fromkeys([*reversed(current), *recorded]))
 
 
-def list_default_directories() -> list[Path]:
+def list_default_directories(home: Path | None = None) -> list[Path]:
     """Return the existing directories of all profiles, in the order of `list_roots`."""
-    entries = (entry for root in list_roots() for entry in _list_entries(root))
+    entries = (entry for root in list_roots(home) for entry in _list_entries(root))
     return list(filter(os.path.isdir, entries))
 
 

@@ -12,7 +12,7 @@ from ringrift.base.format import plural
 from ringrift.client import Client, RefusedError
 from ringrift.connection import Warn
 from ringrift.connection.addresses import load_proxy
-from ringrift.location.locate import locate_usable
+from ringrift.location.locate import locate
 from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.node.data.backup.catalog import SnapshotSummary
 from ringrift.node.data.backup.location import find_backup
@@ -63,7 +63,7 @@ def open_backup(
 ) -> tuple[Repository, str | None]:
     """Return a backup, by default the local node's, and any snapshot that `location` names."""
     if location is None:
-        directory = locate_usable(profile, data, warn)
+        directory = locate(profile, data, warn)
         if profile == DEFAULT_PROFILE:
             profile = read_profile_name(NodePaths(directory)) or profile
         settings = load_settings(profile, os.environ).backup

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ringrift.base.errors import UserError
 from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
+from ringrift.location.accounts import require_owner
 from ringrift.location.contents import holds_standalone_node, is_member
 from ringrift.location.locate import Need, list_other_directories, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
@@ -147,6 +148,7 @@ def _choose_directory(profile: str | None, data: Path | None, reporter: Reporter
     if profile is not None and data is None:
         own = resolve_data_directory(profile, None)
         if any(map(is_member, list_other_directories(own))):
+            require_owner(own)
             return NodePaths(own)
     await_starting_node(profile, data, Need.NODE, reporter)
     return NodePaths(locate_usable(profile, data, reporter.warn))

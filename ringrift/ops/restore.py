@@ -17,7 +17,7 @@ from ringrift.base.format import plural
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import load_proxy
 from ringrift.location.contents import holds_node
-from ringrift.location.locate import list_other_directories, locate_usable
+from ringrift.location.locate import list_other_directories, locate_usable, reject_sudo_beside_node
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
 from ringrift.node.data.backup.contents import list_required_files
@@ -114,6 +114,8 @@ def _choose_directory(request: RestoreRequest, reporter: Reporter) -> Path:
     if request.profile == DEFAULT_PROFILE or request.data is not None:
         return locate_usable(None, request.data, reporter.warn)
     directory = resolve_data_directory(request.profile, None)
+    if not holds_node(NodePaths(directory)):
+        reject_sudo_beside_node()
     for other in filter(holds_node, list_other_directories(directory)):
         reporter.warn(f"this machine has another node in {other.data}. Use --data to choose one.")
     return directory

@@ -54,7 +54,9 @@ def check_startable(spec: ServiceSpec, warn: Warn) -> None:
         )
     if spec.scope == "system":
         account = _require_account(spec.account)
-        if account.pw_uid and spec.data.exists() and spec.data.stat().st_uid != account.pw_uid:
+        # Root can use any directory, but would leave its files in another account's node.
+        owned = spec.data if account.pw_uid else NodePaths(spec.data).identity
+        if owned.exists() and owned.stat().st_uid != account.pw_uid:
             fix = shlex.join(["sudo", "chown", "-R", spec.account, str(spec.data)])
             raise UserError(
                 f"{spec.account} does not own {spec.data}. Change --account, or run `{fix}`"
@@ -89,15 +91,14 @@ def use_home_of(account: str | None) -> Generator[None]:
     if account in (None, get_own_account()):
         yield
         return
-    previous = os.environ.get("HOME")
-    os.environ["HOME"] = _require_account(account).pw_dir
+    home = _require_account(account).pw_dir
+    previous = {name: os.environ.pop(name) for name in ("HOME", "SUDO_USER") if name in os.environ}
+    os.environ["HOME"] = home
     try:
         yield
     finally:
-        if previous is None:
-            del os.environ["HOME"]
-        else:
-            os.environ["HOME"] = previous
+        del os.environ["HOME"]
+        os.environ.update(previous)
 
 
 def require_manager() -> ManagerName:

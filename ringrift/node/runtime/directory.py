@@ -14,6 +14,7 @@ import msgspec
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
+from ringrift.location.accounts import require_owner
 from ringrift.location.paths import NodePaths, PathError
 from ringrift.location.roots import remember_root
 from ringrift.node.runtime.disk import RealDisk, write_atomically
@@ -69,6 +70,7 @@ def lock_data_directory(paths: NodePaths) -> Generator[DirectoryLock]:
 def make_directory(paths: NodePaths) -> None:
     """Create the data directory with mode 0700 if it is missing. Raises `PathError`."""
     try:
+        require_owner(paths.data)
         create_directory(paths.data, 0o700)
     except OSError as error:
         raise _build_unusable_directory_error(paths, error) from error

@@ -39,7 +39,7 @@ def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
         nested: Also check the contents of subdirectories, which takes a few hundred system calls.
     """
     for path, kind, access in _iter_expected_entries(paths, nested=nested):
-        if (found := _diagnose(path, kind, access)) is not None:
+        if (found := _diagnose(paths.data, path, kind, access)) is not None:
             stores_work = kind == "directory" and path != paths.tls
             return EnvironmentFault(
                 DIRECTORY_UNUSABLE if stores_work else FILE_UNUSABLE,
@@ -87,7 +87,7 @@ def _list_children(directory: Path, pattern: str) -> list[Path]:
     return []
 
 
-def _diagnose(path: Path, kind: Kind, access: int) -> _Diagnosis | None:
+def _diagnose(data: Path, path: Path, kind: Kind, access: int) -> _Diagnosis | None:
     """Return the cause and the fix if an existing entry is unusable."""
     quoted = shlex.quote(str(path))
     try:
@@ -122,7 +122,10 @@ def _diagnose(path: Path, kind: Kind, access: int) -> _Diagnosis | None:
         )
     cause = f"{path} is not {'writable' if os.access(path, access & ~os.W_OK) else 'readable'}"
     if status.st_uid != os.getuid():
-        return _Diagnosis(cause, f"Change its owner with `sudo chown -RH {os.getuid()} {quoted}`.")
+        # The other account has probably written more files. A link's target needs its own chown.
+        is_inside = path.resolve().is_relative_to(data.resolve())
+        tree = shlex.quote(str(data)) if is_inside else quoted
+        return _Diagnosis(cause, f"Change the owner with `sudo chown -RH {os.getuid()} {tree}`.")
     return _Diagnosis(cause, f"Restore its permissions with `chmod -R u+rwX {quoted}`.")
 
 
