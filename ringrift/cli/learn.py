@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
-from ringrift.base.paths import find_data_directory
+from ringrift.cli.shared.output import warn
 from ringrift.cli.shared.paths import require_utf8
+from ringrift.location.locate import locate_run
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event
@@ -74,13 +75,7 @@ def learn(
     if count < 1:
         raise UserError(f"--cores must be at least 1, got {count}.")
     config = config.lower()
-    try:
-        # The path must be absolute because job processes have their own working directory.
-        directory = (out or find_data_directory(f"learn/{config}")).absolute()
-    except RuntimeError:
-        raise UserError(
-            "Cannot determine the home directory. Specify a directory with --out"
-        ) from None
+    directory = locate_run(config, out, warn)
     try:
         baseline = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
         settings = build_run_settings(config, seed, learning_rate, baseline)

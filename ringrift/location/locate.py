@@ -16,7 +16,7 @@ from ringrift.location.paths import (
     resolve_data_directory,
     resolve_directory,
 )
-from ringrift.location.roots import list_default_directories
+from ringrift.location.roots import RUNS, list_default_directories, list_roots
 
 
 class Need(Enum):
@@ -116,6 +116,36 @@ def locate_usable(
     return directory
 
 
+def locate_run(config: str, out: Path | None, warn: Callable[[str], None]) -> Path:
+    """Return the directory of a run of `ringrift learn`, by the rules for a node.
+
+    Raises:
+        PathError: The home directory is unknown, or the run belongs to another account.
+    """
+    if out is None:
+        name = Path(RUNS, config)
+        try:
+            found = _remove_aliases(
+                [root / name for root in list_roots() if os.access(root / name, os.F_OK)]
+            )
+            default = list_data_roots()[-1] / name
+        except RuntimeError as error:
+            raise PathError(
+                "Cannot determine the home directory. Specify a directory with --out"
+            ) from error
+        if not found and (account := find_sudo_account()) is not None:
+            for root in list_roots(account.home):
+                if (root / name).exists():
+                    raise build_sudo_error(account, root / name)
+        out, *others = found or [default]
+        if others:
+            warn(f"using the run in {out}. For another run, add {_format_choices(others, '--out')}")
+    # Job processes have their own working directory.
+    directory = out.absolute()
+    require_owner(directory)
+    return directory
+
+
 def list_other_directories(data: Path) -> list[NodePaths]:
     """List the default directories except `data`."""
     return [NodePaths(each) for each in _remove_aliases([data, *list_default_directories()])[1:]]
@@ -141,5 +171,5 @@ def _intersect(ordered: Sequence[Path], allowed: Sequence[Path]) -> list[Path]:
     return [each for each in ordered if each in allowed]
 
 
-def _format_choices(directories: Sequence[Path]) -> str:
-    return " or ".join(f"`--data {shlex.quote(str(each))}`" for each in directories)
+def _format_choices(directories: Sequence[Path], option: str = "--data") -> str:
+    return " or ".join(f"`{option} {shlex.quote(str(each))}`" for each in directories)

@@ -13,17 +13,20 @@ from ringrift.base.paths import list_data_roots
 from ringrift.base.writing import create_directory
 
 LINKS = ".roots"
+RUNS = "learn"
+"""The directory in a root that holds the runs of `ringrift learn`."""
 
 
 def remember_root(data: Path) -> None:
-    """Record the parent of `data`, if it is the root that `XDG_DATA_HOME` selects."""
+    """Record the root of a node or a run, if it is the root that `XDG_DATA_HOME` selects."""
+    root = data.parent.parent if data.parent.name == RUNS else data.parent
     # The variable is also the remedy for a read-only home, which must not prevent a start.
     with suppress(OSError, RuntimeError):
         home, *configured = list_data_roots()
-        if data.parent in configured:
+        if root in configured:
             create_directory(home / LINKS)
-            name = hashlib.sha256(bytes(data.parent)).hexdigest()[:12]
-            (home / LINKS / name).symlink_to(data.parent)
+            name = hashlib.sha256(bytes(root)).hexdigest()[:12]
+            (home / LINKS / name).symlink_to(root)
 
 
 def list_roots(home: Path | None = None) -> list[Path]:

@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.location.locate import locate
+from ringrift.location.locate import locate, locate_run
+from ringrift.location.paths import NodePaths
+from ringrift.node.runtime.directory import make_directory
 from tests.support.cli import ringrift
 
 
@@ -42,3 +44,20 @@ def test_membership_of_another_profile_is_found(root, tmp_path):
 def test_service_names_the_directory_because_it_lacks_the_variable(tmp_path):
     unit = ringrift("service", "print", "--scope", "user").stdout
     assert str(tmp_path / "xdg/ringrift/laptop") in unit
+
+
+def test_run_is_found_without_the_variable(tmp_path, monkeypatch):
+    run = locate_run("hex8_2p", None, print)
+    assert run == tmp_path / "xdg/ringrift/learn/hex8_2p"
+    make_directory(NodePaths(run))
+    monkeypatch.delenv("XDG_DATA_HOME")
+    assert locate_run("hex8_2p", None, print) == run
+
+
+def test_hidden_run_is_named(tmp_path):
+    hidden, run = (tmp_path / it / "ringrift/learn/hex8_2p" for it in (".local/share", "xdg"))
+    hidden.mkdir(parents=True)
+    run.mkdir(parents=True)
+    warnings = []
+    assert locate_run("hex8_2p", None, warnings.append) == run
+    assert f"--out {hidden}" in warnings[0]

@@ -91,3 +91,9 @@ def test_file_system_with_one_owner_for_all_files_is_accepted(tmp_path, monkeypa
     monkeypatch.setattr(os, "fstat", lambda _: SimpleNamespace(st_uid=os.getuid() + 1))
     with pytest.raises(PathError):
         accounts.require_owner(data)
+
+
+def test_run_of_the_owner_is_not_duplicated(home):
+    (home / ".local/share/ringrift/learn/hex8_2p").mkdir(parents=True)
+    done = ringrift("learn", "--config", "hex8_2p")
+    assert done.returncode == 2 and "account op" in done.stderr
