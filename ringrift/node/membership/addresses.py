@@ -9,10 +9,12 @@ This module also parses static seeds: HOST, HOST:PORT or [IPV6]:PORT.
 
 import ipaddress
 import math
+import os
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar
+from pathlib import Path
+from typing import Literal, NamedTuple, TypeVar
 
 import psutil
 
@@ -217,10 +219,22 @@ _PRIVATE = tuple(
 )
 _BRIDGES = ("docker", "br-", "veth", "virbr", "cni", "lxc", "podman")
 """Name prefixes of container bridges, which are usually unreachable from other machines."""
+_TAILSCALE_RANK = 1
+_BRIDGE_RANK = 3
+ROUTES = Path("/proc/net")
 
 
-def list_local_addresses(listen: str) -> tuple[str, ...]:
-    """Return up to 8 addresses of a node that listens on `listen`; see `rank_addresses`.
+class _AddressKind(NamedTuple):
+    """The kind of an address. `block` is its private range, such as 10.0.0.0/8."""
+
+    rank: int
+    version: int
+    is_routed: bool
+    block: ipaddress.IPv4Network | ipaddress.IPv6Network | None
+
+
+def list_local_addresses(listen: str, limit: int | None = MAX_ADDRESSES) -> tuple[str, ...]:
+    """Return up to `limit` addresses of a node that listens on `listen`; see `rank_addresses`.
 
     A specific address is returned as is. ``0.0.0.0`` expands to all IPv4 addresses; ``::`` and the
     empty string expand to both families. Blocks for a few milliseconds.
@@ -241,18 +255,41 @@ def list_local_addresses(listen: str) -> tuple[str, ...]:
         for address in addresses
         if name not in down
     ]
-    return rank_addresses(found, only_v4=bind_address.version == 4)
+    only_v4 = bind_address.version == 4
+    return rank_addresses(found, only_v4=only_v4, routed=list_default_interfaces(), limit=limit)
+
+
+def list_default_interfaces() -> set[str]:
+    """Return the interfaces that have a default route. Only Linux reports them."""
+    # The columns are the interface, the destination and, at index 7, its mask.
+    ipv4 = {row[0] for row in _read_routes("route") if row[1:2] == row[7:8] == ["00000000"]}
+    # The second column is the prefix length, and the last is the interface.
+    return ipv4 | {row[-1] for row in _read_routes("ipv6_route") if row[1:2] == ["00"]}
+
+
+def _read_routes(table: str) -> list[list[str]]:
+    try:
+        return [line.split() for line in os.fsdecode((ROUTES / table).read_bytes()).splitlines()]
+    except OSError:
+        return []
 
 
 def rank_addresses(
-    interfaces: Iterable[tuple[str, str]], *, only_v4: bool = False
+    interfaces: Iterable[tuple[str, str]],
+    *,
+    only_v4: bool = False,
+    routed: Collection[str] = (),
+    limit: int | None = MAX_ADDRESSES,
 ) -> tuple[str, ...]:
-    """Rank (interface, address) pairs and return the best 8 addresses.
+    """Rank (interface, address) pairs and return the best `limit` addresses.
 
     The order is private LAN, Tailscale, public, then container bridges, with IPv4 first in each
     group. Loopback, link-local and hardware addresses are omitted.
+
+    A GPU server has a private address on each of its RDMA cards, which could fill the list. The
+    `routed` interfaces, which have a default route, and one address of each kind therefore stay.
     """
-    found: dict[str, tuple[int, int]] = {}
+    found: dict[str, _AddressKind] = {}
     for name, text in interfaces:
         try:
             address = ipaddress.ip_address(text.partition("%")[0])
@@ -261,9 +298,20 @@ def rank_addresses(
         if only_v4 and address.version != 4:
             continue
         if not (address.is_loopback or address.is_link_local or not is_unicast(address)):
-            rank = 3 if name.startswith(_BRIDGES) else _rank(address)
-            found.setdefault(str(address), (rank, address.version))
-    return tuple(sorted(found, key=found.__getitem__)[:MAX_ADDRESSES])
+            is_bridge = name.startswith(_BRIDGES) and name not in routed
+            rank = _BRIDGE_RANK if is_bridge else _rank(address)
+            block = next((network for network in _PRIVATE if address in network), None)
+            kind = _AddressKind(rank, address.version, name in routed, block)
+            found.setdefault(str(address), kind)
+    ranked = sorted(found, key=lambda it: (*found[it][:2], not found[it].is_routed))
+    first_of_kind = {found[it]: it for it in reversed(ranked) if found[it].rank != _BRIDGE_RANK}
+    # A reserved address of the default route or the tailnet precedes those of the other kinds.
+    reserved = sorted(
+        (it for it in ranked if it in first_of_kind.values()),
+        key=lambda it: not (found[it].is_routed or found[it].rank == _TAILSCALE_RANK),
+    )
+    kept = list(dict.fromkeys([*reserved, *ranked]))[:limit]
+    return tuple(it for it in ranked if it in kept)
 
 
 def is_unicast(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
@@ -285,7 +333,7 @@ def parse_nearby_address(text: str) -> str | None:
 
 def _rank(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:
     if any(address in network for network in _TAILSCALE):
-        return 1
+        return _TAILSCALE_RANK
     return 0 if address.is_private else 2
 
 

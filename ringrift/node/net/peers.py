@@ -283,8 +283,8 @@ class NodeAddress:
         except ValueError as error:
             raise InvalidSeedError(f"peers.advertise: {error}") from error
         if not addresses:
-            hosts = dict.fromkeys([*extra_hosts, *list_local_addresses(settings.listen)])
-            addresses = [Place(host, port) for host in hosts][:MAX_ADDRESSES]
+            own = list_local_addresses(settings.listen, MAX_ADDRESSES - len(extra_hosts))
+            addresses = [Place(host, port) for host in dict.fromkeys([*extra_hosts, *own])]
         reach = Reach(addresses=tuple(addresses)) if settings.inbound else Reach(inbound=False)
         auto_detect = settings.inbound == "auto"
         return NodeAddress(settings.listen, port, reach, auto_detect, parse_proxy(settings.proxy))

@@ -4,6 +4,7 @@ import ipaddress
 
 import pytest
 
+from ringrift.node.membership import addresses
 from ringrift.node.membership.addresses import (
     MAX_ADDRESSES,
     InvalidSeedError,
@@ -63,3 +64,30 @@ def test_wildcard_expands_to_non_loopback_addresses(listen: str) -> None:
         address = ipaddress.ip_address(text)
         assert not address.is_loopback
         assert listen != "0.0.0.0" or address.version == 4
+
+
+@pytest.mark.parametrize("lan", ["172.20.9.11", "192.168.7.11", "93.184.216.34"])
+def test_many_interfaces_hide_neither_the_default_route_nor_the_tailnet(lan):
+    rails = [(f"ib{number}", f"172.20.{number}.11") for number in range(9)]
+    others = [("docker0", "172.17.0.1"), ("bond0", lan), ("tailscale0", "100.101.1.2")]
+    kept = rank_addresses([*rails, *others], routed={"bond0"})
+    assert len(kept) == MAX_ADDRESSES
+    assert {lan, "100.101.1.2"} <= set(kept) and "172.17.0.1" not in kept
+
+
+def test_only_address_of_a_private_range_is_kept():
+    rails = [(f"ib{number}", f"172.20.{number}.11") for number in range(8)]
+    assert "192.168.7.11" in rank_addresses([*rails, ("bond0", "192.168.7.11")])
+
+
+def test_default_routes_are_read_from_both_tables(tmp_path, monkeypatch):
+    monkeypatch.setattr(addresses, "ROUTES", tmp_path)
+    assert addresses.list_default_interfaces() == set()
+    (tmp_path / "route").write_text(
+        "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n"
+        "bond0\t00000000\t0107A8C0\t0003\t0\t0\t0\t00000000\n"
+        "tun0\t00000000\t0107A8C0\t0003\t0\t0\t0\t00000080\n"
+        "ib0\t000014AC\t00000000\t0001\t0\t0\t0\t00FFFFFF\n"
+    )
+    (tmp_path / "ipv6_route").write_text(f"{'0' * 32} 00 x eth1\nfd{'0' * 30} 40 x ib1\n")
+    assert addresses.list_default_interfaces() == {"bond0", "eth1"}
