@@ -132,7 +132,7 @@ class Discovery:
                 await self._blocking(mdns.close)
 
     async def _list_addresses(self) -> tuple[str, ...]:
-        return await self._blocking(partial(list_local_addresses, self._listen))
+        return await self._blocking(partial(list_local_addresses, self._listen, limit=None))
 
     def _add_hints(self, hints: Sequence[Hint]) -> None:
         if self._book.add(hints, self._clock.now()):

@@ -204,6 +204,7 @@ class Mdns:
 
     Args:
         me: The announcement, or None to only browse.
+        addresses: All addresses of this node. Each interface announces its own.
         interfaces: Interface names or addresses. Empty means all interfaces.
         changed: Called with (name, gone) when a service changes. It must not block.
     """
@@ -218,13 +219,18 @@ class Mdns:
         # Import lazily, so that nodes without mDNS avoid the cost.
         import zeroconf as z
 
+        from ringrift.node.membership.mdns_responder import InterfaceZeroconf
+
         def on_change(*, name: str, state_change: z.ServiceStateChange, **_: Any) -> None:
             changed(name, state_change is z.ServiceStateChange.Removed)
 
         self._z = z
         try:
-            self._zeroconf = z.Zeroconf(
-                select_multicast_interfaces(interfaces, _list_interfaces(), sys.platform)
+            available = _list_interfaces()
+            self._zeroconf = InterfaceZeroconf(
+                select_multicast_interfaces(interfaces, available, sys.platform),
+                addresses,
+                (link for _, link in available.values()),
             )
         except (OSError, RuntimeError) as error:
             raise MdnsError(

@@ -255,7 +255,7 @@ async def test_address_change_restarts_mdns(
 
     now = ["10.0.0.1"]
     instead(Mdns, Silent)
-    instead(list_local_addresses, lambda listen: tuple(now))
+    instead(list_local_addresses, lambda listen, limit: tuple(now))
     node = Node("a", "a" * 32, clock=VirtualClock(), listen="0.0.0.0")
     nursery.start_soon(node.discovery.run_mdns, node.make_reporter())
     await trio.sleep(5 * POLL_INTERVAL_S)
