@@ -12,6 +12,7 @@ import httpx
 import trio
 
 from ringrift.base.errors import as_user_error
+from ringrift.base.format import join_names
 from ringrift.client.addresses import peer_url, tls_context
 from ringrift.client.errors import ClientError, InvalidResponseError
 from ringrift.client.racing import race
@@ -43,11 +44,13 @@ class SearchResult:
     Attributes:
         nodes: Each responding address's description of its cluster, fastest first.
         announced: The cluster ID of each address in mDNS. Earlier releases appear only here.
+        blocked: The addresses that did not respond, as happens when a firewall drops the port.
         notes: What each source reported, and why an announced or given address failed.
     """
 
     nodes: dict[Place, ClusterInfo] = field(default_factory=dict[Place, ClusterInfo])
     announced: dict[Place, str] = field(default_factory=dict[Place, str])
+    blocked: list[Place] = field(default_factory=list[Place])
     notes: list[str] = field(default_factory=list[str])
 
     def list_clusters(self) -> list[tuple[Place, ClusterInfo]]:
@@ -90,7 +93,7 @@ def search_clusters(
                     nursery.start_soon(search.probe, place, search.result.notes.append)
                 if only is None:
                     nursery.start_soon(search.browse_mdns, nursery)
-                    nursery.start_soon(search.query_tailnet, nursery)
+                    nursery.start_soon(search.query_tailnet)
         if scope.cancelled_caught:
             search.result.notes.append(f"The search stopped after {timeout_s:g} s")
 
@@ -141,7 +144,7 @@ class _Search:
         if not self.result.announced:
             notes.append("mDNS: no cluster is announced on this network")
 
-    async def query_tailnet(self, nursery: trio.Nursery) -> None:
+    async def query_tailnet(self) -> None:
         notes = self.result.notes
         if not self._settings.discovery.tailscale:
             notes.append("Tailscale: discovery.tailscale is false")
@@ -152,13 +155,21 @@ class _Search:
             notes.append(f"Tailscale: {error}")
             return
         notes.append(f"Tailscale: {tailnet.reason}")
-        for hint in tailnet.hints:
-            nursery.start_soon(self.probe, Place(hint.host, hint.port))
+        places = [Place(hint.host, hint.port) for hint in tailnet.hints]
+        async with trio.open_nursery() as nursery:
+            for place in places:
+                nursery.start_soon(self.probe, place)
+        # Most machines of a tailnet run no node. They refuse the connection, and are not listed.
+        if blocked := [place.host for place in places if place in self.result.blocked]:
+            notes.append(
+                f"Tailscale: no response on port {self._settings.peers.port} from "
+                f"{join_names(blocked)}; check the tailnet's access rules"
+            )
 
     async def probe(self, place: Place, on_failure: Callable[[str], None] | None = None) -> None:
         failure = "no response; check its firewall"
         async with self._limiter:
-            with trio.move_on_after(PROBE_TIMEOUT_S):
+            with trio.move_on_after(PROBE_TIMEOUT_S) as scope:
                 try:
                     self.result.nodes[place] = await self._fetch_info(place)
                 except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
@@ -167,6 +178,8 @@ class _Search:
                     failure = str(error)
                 else:
                     return
+        if scope.cancelled_caught:
+            self.result.blocked.append(place)
         if on_failure is not None:
             on_failure(f"{place}: {failure}")
 

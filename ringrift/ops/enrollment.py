@@ -216,7 +216,9 @@ def _post_with_discovery(
         if isinstance(error, CredentialsError):
             raise
         raise NotRunningError(
-            f"{error} If the voters' addresses have changed, create a new token."
+            f"{error} Check that no firewall blocks port {token.places[0].port}. For a voter "
+            "behind NAT, run `ringrift join` with --at HOST. If the voters' addresses have "
+            "changed, create a new token."
         ) from error
 
 

@@ -35,8 +35,7 @@ def choose_cluster(found: SearchResult, reporter: Reporter) -> tuple[Place, p.Cl
         raise UserError(
             "Found no cluster that accepts join requests.\n"
             + "".join(f"  {printable(reason)}\n" for reason in reasons)
-            + "Run `ringrift init` on the first machine, and keep its node running. If the network "
-            "has no multicast, name that machine with --at HOST, or use a token",
+            + _suggest_fix(found),
             exit_code=1,
         )
     if len(clusters) == 1:
@@ -49,6 +48,19 @@ def choose_cluster(found: SearchResult, reporter: Reporter) -> tuple[Place, p.Cl
     if answer not in choices:
         raise UserError(f"Expected a number from 1 to {len(choices)}. Nothing was changed")
     return choices[answer]
+
+
+def _suggest_fix(found: SearchResult) -> str:
+    fix = (
+        "`ringrift init` on the first machine, and keep its node running. If the network has no "
+        "multicast, name that machine with --at HOST, or use a token"
+    )
+    if not found.blocked:
+        return f"Run {fix}"
+    return (
+        f"Port {found.blocked[0].port} seems to be blocked. Allow TCP connections to it from this "
+        f"machine. If there is no cluster yet, run {fix}"
+    )
 
 
 class Pairing:
