@@ -85,6 +85,8 @@ def _merge_urls(data: Path, preferred: str | None, current: list[str]) -> None:
 def save_join_urls(data: Path, token: Token, reply: JoinReply) -> None:
     """Remember the voter addresses from a join. Raises `OSError`."""
     voters = [*reply.voters.values(), token.places]
+    if all(token.places[0] not in places for places in reply.voters.values()):
+        voters.insert(0, token.places[:1])  # It is tried first, because it comes from `--at`.
     _write_urls(data, dict.fromkeys(_interleave(map(str, places) for places in voters)))
 
 

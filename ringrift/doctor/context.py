@@ -26,6 +26,8 @@ from ringrift.doctor.check import (
 from ringrift.doctor.engine import COMPILING_CHECKS, EngineReport, probe_engine
 from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
+from ringrift.location.join_addresses import load_join_addresses
+from ringrift.location.paths import PathError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.profile import load_settings
@@ -177,9 +179,9 @@ class Context:
     def list_voter_addresses(self) -> dict[str, tuple[str, ...]]:
         """Return the HOST:PORT addresses of the voters to connect to, by node ID.
 
-        Without a status, return the addresses that were saved when this machine joined.
+        Until the node has received the cluster state, return the saved addresses.
         """
-        if (status := self.status) is not None:
+        if (status := self.status) is not None and (self.url or status.members):
             return {
                 member.id: member.addresses
                 for member in status.members
@@ -194,7 +196,17 @@ class Context:
             fix = 'restore the file from a backup, or write {"VOTER": [["HOST", PORT]]} into it'
             finding = Finding("failed", f"cannot read {self.paths.seeds}", str(error), fix)
             raise PrerequisiteError(finding) from error
-        return {voter: tuple(map(str, places)) for voter, places in seeds.items() if places}
+        me = None if status is None else status.node_id
+        return {voter: tuple(map(str, at)) for voter, at in seeds.items() if at and voter != me}
+
+    def list_join_addresses(self) -> tuple[str, ...]:
+        """Return the HOST:PORT addresses that `ringrift join` saved. Any voter may be at one."""
+        try:
+            return tuple(map(str, load_join_addresses(self.paths)))
+        except (OSError, PathError) as error:
+            fix = "delete the file, and run `ringrift join TOKEN --at HOST`"
+            finding = Finding("failed", f"cannot read {self.paths.join_addresses}", str(error), fix)
+            raise PrerequisiteError(finding) from error
 
     def cannot_connect(self) -> bool:
         """Wait for the proxy and credentials checks, and return whether either failed."""

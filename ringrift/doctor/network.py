@@ -71,10 +71,12 @@ def check_voters(context: Context) -> Finding:
         tls = Remote("", context.data).context()
     except CredentialsError as error:
         return skipped(str(error))
-    errors = trio.run(_dial_voters, voters, tls, _find_proxy(context))
+    errors = trio.run(
+        _dial_voters, voters, context.list_join_addresses(), tls, _find_proxy(context)
+    )
     noun = "voter" if context.url or status is None else "other voter"
     value = f"connected to {len(voters) - len(errors)} of {plural(len(voters), noun)}"
-    if status is None:
+    if status is None or not status.members:
         value += ", at the saved addresses"
     if not errors:
         return ok(value)
@@ -84,7 +86,7 @@ def check_voters(context: Context) -> Finding:
     cause = format_list([f"{names[voter]}: {error}" for voter, error in errors.items()], "; ")
     fix = (
         "allow TCP connections from this machine to the peer port; if an address is wrong, set "
-        "peers.advertise on that voter or discovery.seeds here"
+        "peers.advertise on that voter, or run `ringrift join TOKEN --at HOST` here"
     )
     live = {node.id for node in list_live_nodes(status)} if status else set[str]()
     if down := [name for voter, name in names.items() if voter not in live]:
@@ -101,13 +103,19 @@ def check_voters(context: Context) -> Finding:
 
 
 async def _dial_voters(
-    voters: Mapping[str, Sequence[str]], tls: ssl.SSLContext, proxy: Proxy | None
+    voters: Mapping[str, Sequence[str]],
+    joined: Sequence[str],
+    tls: ssl.SSLContext,
+    proxy: Proxy | None,
 ) -> dict[str, str]:
-    """Dial all addresses concurrently. Return the errors of each voter that was not reached."""
+    """Dial all addresses concurrently. Return the errors of each voter that was not reached.
+
+    The addresses in `joined` are tried for every voter.
+    """
     import trio
 
     errors = {
-        voter: dict.fromkeys(addresses, f"no response within {CONNECT_TIMEOUT_S:g} s")
+        voter: dict.fromkeys([*joined, *addresses], f"no response within {CONNECT_TIMEOUT_S:g} s")
         for voter, addresses in voters.items()
     }
 
@@ -116,12 +124,14 @@ async def _dial_voters(
         if error is None:
             errors.pop(voter, None)
             scope.cancel()
+        elif voter in errors and error == WRONG_MEMBER and address not in voters[voter]:
+            del errors[voter][address]
         elif voter in errors:
             errors[voter][address] = error
 
     async def dial_voter(voter: str) -> None:
         async with trio.open_nursery() as nursery:
-            for address in voters[voter]:
+            for address in list(errors[voter]):
                 nursery.start_soon(dial, voter, address, nursery.cancel_scope)
 
     with trio.move_on_after(CONNECT_TIMEOUT_S):

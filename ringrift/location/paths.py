@@ -33,6 +33,7 @@ class NodePaths:
         self.pending_tls = data / "tls.pending"  # credentials of a node that `init` is converting
         self.token_hash = data / "token.sha256"  # identifies the token that this member joined with
         self.seeds = data / "seeds.json"  # voter addresses to use until the state is available
+        self.join_addresses = data / "join-addresses.json"  # where `join` reached the cluster
         self.format_hold = data / FORMAT_HOLD_FILE  # keeps the state format while it exists
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log

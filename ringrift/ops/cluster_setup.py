@@ -14,6 +14,7 @@ from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
 from ringrift.location.accounts import require_owner
 from ringrift.location.contents import holds_standalone_node, is_member
+from ringrift.location.join_addresses import save_join_address
 from ringrift.location.locate import Need, list_other_directories, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.lifecycle import intent
@@ -97,6 +98,7 @@ def join(
     paths = _choose_directory(profile, data, reporter)
     effective_profile = _resolve_profile(paths, profile)
     token = begin_join(paths, source)
+    place = None
     if at is not None:
         place = parse_place(at, load_settings(effective_profile, os.environ), "--at")
         token = replace(token, places=(place, *token.places))
@@ -104,15 +106,20 @@ def join(
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
             intent.clear(paths)
+            if place is not None:
+                save_join_address(candidate, place)
+                reporter.info(f"Saved {place} as an address of the cluster.")
             if renew_with_token(candidate, token, effective_profile, reporter, retry=False):
                 return _describe_member(member, candidate) | {"role": None, "changed": True}
             reporter.info(
                 f"{member.node_id} in {candidate.data} is already a member of this cluster; "
-                "nothing changed. To add another member, choose another directory with --data."
+                f"{'nothing else' if place else 'nothing'} changed. To add another member, choose "
+                "another directory with --data."
             )
             return _describe_member(member, candidate) | {"role": None, "changed": False}
     send = redeem_token(token, effective_profile, reporter, retry=False)
-    reply, own = enroll(paths, token, resolve_node_name(effective_profile, name), send, reporter)
+    name = resolve_node_name(effective_profile, name)
+    reply, own = enroll(paths, token, name, send, reporter, place)
     return _finish_join(reply, own, profile, data if own is paths else own.data, reporter)
 
 
@@ -139,7 +146,7 @@ def request_admission(
     place, info = choose_cluster(search_clusters(settings, only), reporter)
     pairing = Pairing(place, info, parse_proxy(settings.peers.proxy), reporter)
     discard_unused_key(paths)  # An interrupted attempt may have registered it.
-    reply, paths = enroll(paths, pairing.token, name, pairing.send, reporter)
+    reply, paths = enroll(paths, pairing.token, name, pairing.send, reporter, place)
     return _finish_join(reply, paths, profile, data, reporter)
 
 

@@ -47,7 +47,7 @@ from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import is_supervised, lock_for_setup
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.wire import certificates
-from ringrift.wire.join import JoinReply, JoinRequest, Token, TokenFormatError
+from ringrift.wire.join import JoinReply, JoinRequest, Place, Token, TokenFormatError
 from ringrift.wire.proxy import Proxy, parse_proxy
 
 MIN_BACKOFF_S = 2.0
@@ -105,12 +105,18 @@ def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> 
 
 
 def enroll(
-    paths: NodePaths, token: Token, name: str, send: SendJoin, reporter: Reporter
+    paths: NodePaths,
+    token: Token,
+    name: str,
+    send: SendJoin,
+    reporter: Reporter,
+    at: Place | None = None,
 ) -> tuple[JoinReply, NodePaths]:
     """Join a cluster, and return its reply and the directory that holds the credentials.
 
     A standalone node keeps running until the cluster has admitted this machine. It is then
-    archived, unless the new member is an operator or viewer.
+    archived, unless the new member is an operator or viewer. The address `at` is kept, for a
+    voter that does not advertise it.
     """
     if not holds_standalone_node(paths):
         with lock_data_directory(paths):
@@ -118,19 +124,19 @@ def enroll(
                 _archive_standalone(paths, reporter)
             prepare_to_join(paths)
             reply = send(build_join_request(paths, token, name))
-            _store_membership(paths, token, reply)
+            _store_membership(paths, token, reply, at)
         return reply, paths
     if not is_supervised(paths):
         require_stopped(paths)  # Fail before the token is used.
     reply = send(build_join_request(paths, token, name))
     if reply.role in USER_ROLES:
         paths = _move_key_to_new_directory(paths, reply)
-        _store_membership(paths, token, reply)
+        _store_membership(paths, token, reply, at)
         return reply, paths
     with lock_for_setup(paths, reporter):
         intent.record(paths, "join")
         _archive_standalone(paths, reporter)
-        _store_membership(paths, token, reply)
+        _store_membership(paths, token, reply, at)
     return reply, paths
 
 
@@ -140,8 +146,8 @@ def require_stopped(paths: NodePaths) -> None:
         pass
 
 
-def _store_membership(paths: NodePaths, token: Token, reply: JoinReply) -> None:
-    complete_join(paths, token, reply)
+def _store_membership(paths: NodePaths, token: Token, reply: JoinReply, at: Place | None) -> None:
+    complete_join(paths, token, reply, at)
     if reply.role in USER_ROLES:
         save_join_urls(paths.data, token, reply)
     intent.complete(paths)

@@ -20,6 +20,7 @@ import pytest
 
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
+from ringrift.location.join_addresses import load_join_addresses
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import intent, restore_target
 from ringrift.node.net import credentials
@@ -272,3 +273,17 @@ def test_operator_needs_no_options_after_joining(cluster):
     cluster.role = "operator"
     ringrift("join", cluster.text, "--profile", "cpu")
     assert str(Target().locate()[0]) == f"https://{VOTER}"
+
+
+def test_address_given_with_at_is_kept(cluster, root):
+    paths = NodePaths(root / "laptop")
+    assert ringrift("join", cluster.text, "--at", "127.0.0.2").returncode == 0
+    assert ringrift("join", cluster.text, "--at", "127.0.0.3:9").returncode == 0
+    assert load_join_addresses(paths) == (Place("127.0.0.3", 9), Place("127.0.0.2", 8775))
+    assert cluster.requests == 1
+
+
+def test_operator_first_connects_to_the_address_given_with_at(cluster):
+    cluster.role = "operator"
+    ringrift("join", cluster.text, "--at", "127.0.0.2")
+    assert str(Target().locate()[0]) == "https://127.0.0.2:8775"

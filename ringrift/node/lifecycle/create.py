@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import closing
 
 from ringrift.base.writing import create_directory, write_private_file
+from ringrift.location.join_addresses import save_join_address
 from ringrift.node.lifecycle.role_change import prepare_next_boot
 from ringrift.node.lifecycle.seeds import save_seeds
 from ringrift.node.net import credentials as own
@@ -17,7 +18,7 @@ from ringrift.node.raft.storage import read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.wire import certificates
-from ringrift.wire.join import JoinReply, JoinRequest, Timing, Token
+from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 
 
 def require_unused(paths: NodePaths) -> None:
@@ -119,8 +120,10 @@ def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest
     return JoinRequest(token.secret.hex(), request, name)
 
 
-def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
-    """Store the identity and credentials from a join reply.
+def complete_join(
+    paths: NodePaths, token: Token, reply: JoinReply, at: Place | None = None
+) -> Identity:
+    """Store the identity and credentials from a join reply, and the address that the user gave.
 
     Raises `CertificateError` if the reply does not match the node's key or the token.
     """
@@ -139,6 +142,8 @@ def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
     save_seeds(paths, reply.voters)
+    if at is not None:
+        save_join_address(paths, at)
     write_private_file(paths.token_hash, _hash_token(token))
     prepare_next_boot(paths, identity)
     return identity

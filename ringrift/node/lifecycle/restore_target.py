@@ -136,6 +136,7 @@ def _list_node_files(paths: NodePaths) -> list[Path]:
         paths.identity,
         paths.tls,
         paths.seeds,
+        paths.join_addresses,
         paths.pending_tls,
         paths.token_hash,
         *([paths.work] if any(paths.work.glob("*")) else []),  # keep an empty mount point

@@ -1,12 +1,13 @@
 """Save the voters' addresses, which a restarted node needs before it has the cluster state."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 import msgspec
 
 from ringrift.base.writing import write_private_file
+from ringrift.location.join_addresses import load_join_addresses
 from ringrift.node.net.joining import voter_addresses
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError
@@ -40,7 +41,11 @@ def save_seeds(paths: NodePaths, seeds: Seeds) -> None:
 
 @dataclass(frozen=True, slots=True)
 class SeedKeeper:
-    """Keeps the saved addresses current, and passes each change to `on_change`."""
+    """Keeps the saved addresses current, and passes each change to `on_change`.
+
+    `on_join_addresses` receives the addresses that `ringrift join` saved, at the start and while
+    there is no leader.
+    """
 
     paths: NodePaths
     identity: Identity
@@ -49,13 +54,18 @@ class SeedKeeper:
     on_change: Callable[[Seeds], None]
     clock: Clock
     blocking: BlockingRunner
+    on_join_addresses: Callable[[Sequence[Place]], None]
 
     async def run(self, reporter: LoopReporter) -> None:
         """Synchronize the file with the state until cancelled."""
         reporter.ready()
         known: Seeds = {}
+        joined = None
         while True:
             try:
+                if joined is None or not self.has_leader():
+                    joined = await self.blocking(partial(load_join_addresses, self.paths))
+                    self.on_join_addresses(joined)
                 seeds = await self._synchronize(known)
             except (OSError, PathError) as error:  # The environment monitor raises the problem.
                 reporter.report(reason=f"cannot update the voters' addresses: {error}")

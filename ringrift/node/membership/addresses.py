@@ -20,7 +20,7 @@ import psutil
 
 from ringrift.base.backoff import compute_backoff_s
 
-Source = Literal["mdns", "tailscale", "static", "members", "seeds"]
+Source = Literal["mdns", "tailscale", "static", "members", "seeds", "joined"]
 Address = tuple[str, int]
 """Host and port of a node."""
 
@@ -35,7 +35,14 @@ MAX_TAILSCALE_BACKOFF_S = 600.0
 """Maximum backoff for an address that is known only from Tailscale."""
 
 _K = TypeVar("_K")
-_TRUST: dict[Source, int] = {"members": 4, "static": 3, "seeds": 2, "mdns": 1, "tailscale": 0}
+_TRUST: dict[Source, int] = {
+    "members": 4,
+    "static": 3,
+    "joined": 3,
+    "seeds": 2,
+    "mdns": 1,
+    "tailscale": 0,
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -414,6 +414,11 @@ class Peers:
         ]
         self.book.replace("seeds", known, self._clock.now())
 
+    def set_join_addresses(self, places: Sequence[Place]) -> None:
+        """Replace the addresses that `ringrift join` saved, whose nodes a dial identifies."""
+        hints = [Hint(at.host, at.port, None, "joined") for at in places]
+        self.book.replace("joined", hints, self._clock.now())
+
     def list_contacts(self) -> Mapping[str, Sequence[Address]]:
         """Return the voters, which may not all be this node's relays, then the dial targets."""
         nodes = dict.fromkeys([*sorted(self._seeds), *self._state().voters, *self._dial_targets])

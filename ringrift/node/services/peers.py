@@ -81,6 +81,7 @@ class PeerService(Service):
             on_change=peers.set_seeds,
             clock=node.clock,
             blocking=node.blocking,
+            on_join_addresses=peers.set_join_addresses,
         )
         compare_states = partial(node.divergence.run, restart=environment.request_restart)
         loops = [

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from ringrift.location.join_addresses import load_join_addresses, save_join_address
 from ringrift.node.lifecycle import seeds
 from ringrift.node.runtime.directory import Identity, NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
@@ -14,6 +15,7 @@ from tests.support.node.state.cluster import CLUSTER_ID, Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 SAVED = {"a": (Place("a", 1),)}
+PUBLIC = Place("public", 1)
 CURRENT = {"b": (Place("b", 1),)}
 
 
@@ -28,6 +30,8 @@ async def test_only_a_current_state_replaces_the_seeds(
     seeds.save_seeds(paths, SAVED)
     state = Ledger.bootstrap().state
     changes = []
+    joined = []
+    save_join_address(paths, PUBLIC)
     keeper = seeds.SeedKeeper(
         paths,
         Identity("n", CLUSTER_ID, boot),
@@ -36,7 +40,9 @@ async def test_only_a_current_state_replaces_the_seeds(
         changes.append,
         VirtualClock(),
         run_inline,
+        joined.append,
     )
     with trio.move_on_after(10):
         await keeper.run(LoopReporter(LoopRecord(), VirtualClock(), lambda: None))
     assert changes == [seeds.load_seeds(paths)] == [expected]
+    assert set(joined) == {load_join_addresses(paths)} == {(PUBLIC,)}

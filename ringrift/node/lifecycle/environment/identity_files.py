@@ -8,6 +8,7 @@ import structlog
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, write_private_file
+from ringrift.location.join_addresses import load_join_addresses
 from ringrift.node.lifecycle.seeds import load_seeds
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
@@ -24,7 +25,13 @@ class IdentityFiles:
     def __init__(self, paths: NodePaths) -> None:
         self._paths = paths
         own = (credentials.ROOT, credentials.KEY, credentials.CHAIN)
-        self._required = [paths.identity, paths.seeds, paths.profile, *(paths.tls / n for n in own)]
+        self._required = [
+            paths.identity,
+            paths.seeds,
+            paths.join_addresses,
+            paths.profile,
+            *(paths.tls / n for n in own),
+        ]
         self._signer = [paths.tls / credentials.SIGNER_KEY, paths.tls / credentials.SIGNER]
         self._valid: dict[Path, bytes] = {}
 
@@ -40,6 +47,7 @@ class IdentityFiles:
             if complete and current != self._valid:
                 read_identity(self._paths)
                 load_seeds(self._paths)
+                load_join_addresses(self._paths)
                 credentials.read(self._paths.tls)
                 self._valid = current
         except (OSError, PathError, CertificateError) as error:
