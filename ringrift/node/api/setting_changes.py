@@ -1,15 +1,20 @@
 """Validate changes to cluster settings and convert them to commands."""
 
+from contextlib import suppress
+
 import msgspec
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.shared import (
+    CONFIGS_SETTING,
     effective_settings,
     follows_profile,
     list_shared_values,
+    resolve_initial_configs,
     with_json_values,
 )
 from ringrift.node.runtime.conflicts import find_conflicts
+from ringrift.node.runtime.profile import expand_configs
 from ringrift.node.runtime.settings import Settings, SettingsError, validate_settings
 from ringrift.node.state import commands
 from ringrift.node.state.features import Features
@@ -46,7 +51,12 @@ def build_setting_commands(
         values = with_stored_names(values.items())
     except DuplicateSettingError as error:
         raise RequestError(400, str(error)) from error
-    defaults = dict(list_shared_values(profile))
+    defaults = dict(list_shared_values(resolve_initial_configs(state, profile)))
+    if CONFIGS_SETTING in values:
+        # Earlier releases ignore a stored `all`. `_validate` reports text that is not JSON.
+        with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            configs = expand_configs(msgspec.json.decode(values[CONFIGS_SETTING]))
+            values[CONFIGS_SETTING] = msgspec.json.encode(configs).decode()
     for name in values:
         if name not in defaults:
             known = ", ".join(map(display_name, defaults))

@@ -36,6 +36,7 @@ READ_AT_START = ("claim_ttl_s", "release_patience_s")
 """Settings that each leader reads from its own profile."""
 NAME = "settings"
 DEEP_SEARCH_FACTOR = 2
+CONFIGS_SETTING = "pipeline.configs"
 INITIAL_CONFIGS = "pipeline.initial_configs"
 _ALL = '"all"'
 _ALL_CONFIGS = msgspec.json.encode([config.name for config in CONFIGS]).decode()
@@ -56,6 +57,14 @@ def effective_section(state: ClusterState, base: S) -> S:
 
 def _was_created_with_all(state: ClusterState, profile: PipelineSettings) -> bool:
     return profile.initial_configs == "all" and state.settings.value(INITIAL_CONFIGS) == _ALL
+
+
+def resolve_initial_configs(state: ClusterState, profile: Settings) -> Settings:
+    """Return the profile with the game configurations that apply while no operator chose any."""
+    if not _was_created_with_all(state, profile.pipeline):
+        return profile
+    pipeline = _apply_overrides(profile.pipeline, (("configs", _ALL_CONFIGS),))
+    return msgspec.structs.replace(profile, pipeline=pipeline)
 
 
 def awaits_initial_configs(state: ClusterState, profile: PipelineSettings) -> bool:

@@ -259,6 +259,7 @@ def _build_section(section: str, given: _RawFields) -> Section:
             if isinstance(value, str):
                 value = _parse_text(hint, value)
             value = _to_lowercase(value) if _get_choices(hint) else value
+            value = expand_configs(value) if (section, field) == ("pipeline", "configs") else value
             values[field] = convert(value, hint, strict=not is_text)
         except msgspec.ValidationError as error:
             label = display_field(section, field)
@@ -274,6 +275,11 @@ def _build_section(section: str, given: _RawFields) -> Section:
                 )
             raise InvalidValueError(f"{where}: [{section}] {label}", reason) from error
     return SECTIONS[section](**values)
+
+
+def expand_configs(value: object) -> object:
+    """Replace `all`, as the value of `pipeline.configs`, with every game configuration."""
+    return [config.name for config in CONFIGS] if value in ("all", ["all"]) else value
 
 
 def _get_field_type(section: str, field: str) -> object:

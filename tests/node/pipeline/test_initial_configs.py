@@ -2,6 +2,7 @@
 
 import pytest
 
+from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.pipeline.shared import (
     awaits_initial_configs,
     effective_section,
@@ -10,6 +11,7 @@ from ringrift.node.pipeline.shared import (
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.wire.views import FROM_PROFILE
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 
@@ -52,3 +54,31 @@ def test_standalone_node_follows_an_explicit_setting_at_any_time():
     assert list_configs(create_empty_ledger(), "cpu", **chosen) == ("square8_2p",)
     assert len(list_configs(ledger, "cpu")) == 12
     assert list_configs(ledger, "cpu", **chosen) == ("square8_2p",)
+
+
+def set_configs(ledger, profile, value):
+    values = {"pipeline.configs": value}
+    for command in build_setting_commands(ledger.state, load_settings(profile, {}), values, "n"):
+        ledger.do(command)
+
+
+@pytest.mark.parametrize("value", ['"all"', '["all"]'])
+def test_all_is_stored_as_the_list_of_configurations(value):
+    ledger = Ledger.bootstrap()
+    set_configs(ledger, "laptop", value)
+    assert "all" not in ledger.state.settings.value("pipeline.configs")
+    assert len(list_configs(ledger, "laptop")) == 12
+
+
+def test_profile_accepts_all():
+    assert len(load_settings("laptop", {"RINGRIFT_PIPELINE_CONFIGS": "ALL"}).pipeline.configs) == 12
+
+
+def test_unsetting_the_configurations_of_a_server_cluster_restores_all():
+    ledger = create_empty_ledger()
+    list_configs(ledger, "cpu")
+    ledger.do(join_command("m"))
+    set_configs(ledger, "cpu", f'["{CONFIG}"]')
+    assert list_configs(ledger, "cpu") == (CONFIG,)
+    set_configs(ledger, "cpu", FROM_PROFILE)
+    assert len(list_configs(ledger, "cpu")) == 12

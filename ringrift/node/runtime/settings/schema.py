@@ -251,7 +251,8 @@ class PipelineSettings(Section, frozen=True):
     """
 
     configs: Annotated[
-        tuple[ConfigName, ...], Meta(min_length=1, description="game configurations to train")
+        tuple[ConfigName, ...],
+        Meta(min_length=1, description="game configurations to train, or all"),
     ] = ("hex8_2p",)
     selfplay_games_per_item: Annotated[
         Count,
