@@ -25,6 +25,7 @@ class NodePaths:
         self.start_hold = data / "start.lock"  # locked while `init` or `join` restarts the node
         self.identity = data / "identity.json"  # node ID, cluster ID and boot counter
         self.profile = data / "profile"  # the name or path of the most recently used profile
+        self.former_profile = data / "former-profile"  # the profile before the last change
         self.intent = data / "intent"  # names a join or restore that has not finished
         self.origin = data / "origin"  # the same marker, after the operation succeeded
         self.log = data / "log"  # the Raft log and snapshots

@@ -112,7 +112,7 @@ def build_controllers(
     lifecycle = CandidateLifecycle(rng)
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
-        if shared.awaits_initial_configs(ctx.state, ctx.profile.pipeline):
+        if shared.awaits_initial_configs(ctx.state, ctx.profile):
             return []
         slots = count_active_slots(ctx.state, ctx.unreachable())
         return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares(), ctx.blocked_slots())

@@ -4,6 +4,7 @@ Startup checks run here, before any background loop, and are ordered so that a r
 leaves the node's data unchanged.
 """
 
+import dataclasses
 import errno
 import os
 import random
@@ -40,6 +41,7 @@ from ringrift.node.runtime.directory import (
     NodePaths,
     PathError,
     lock_data_directory,
+    note_profile_change,
     save_profile_name,
     start_next_boot,
 )
@@ -155,6 +157,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     identity = start_next_boot(paths, node_name(settings), random_hex)
     if options.profile is not None:
         save_profile_name(paths, options.profile)
+        options = dataclasses.replace(options, settings=note_profile_change(paths, settings))
     peers, circuits = None, CircuitBreakers()
     if credentials is not None:
         contexts = await log_thread(credentials.create_tls_contexts)

@@ -67,14 +67,15 @@ def resolve_initial_configs(state: ClusterState, profile: Settings) -> Settings:
     return msgspec.structs.replace(profile, pipeline=pipeline)
 
 
-def awaits_initial_configs(state: ClusterState, profile: PipelineSettings) -> bool:
-    """Return whether a new cluster has yet to record that it trains all game configurations.
+def awaits_initial_configs(state: ClusterState, profile: Settings) -> bool:
+    """Return whether a cluster has yet to record that it trains all game configurations.
 
-    A cluster of an earlier release already has a configuration, so its default does not change.
+    It must be new, or a single node with a new profile, as a server is after a trial run. An
+    upgrade alone does not change what a cluster trains.
     """
     return (
-        profile.initial_configs == "all"
-        and not state.configs.rows
+        profile.pipeline.initial_configs == "all"
+        and (not state.configs.rows or (profile.replaces_profile and follows_profile(state)))
         and state.settings.value(INITIAL_CONFIGS) is None
         and state.expected_features.cluster_settings
     )
@@ -152,7 +153,7 @@ def share_leader_profile(state: ClusterState, settings: Settings) -> list[Comman
     """Fill unset cluster settings from the leader's profile once a second node has joined."""
     if not state.features.cluster_settings:
         return []
-    if awaits_initial_configs(state, settings.pipeline):
+    if awaits_initial_configs(state, settings):
         return [ShareSettings(values=((INITIAL_CONFIGS, _ALL),), by=ADOPTED)]
     if follows_profile(state):
         return []

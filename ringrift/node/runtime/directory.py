@@ -7,6 +7,7 @@ before the node sends any message, so two boots never share a number.
 import os
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -20,6 +21,7 @@ from ringrift.location.roots import remember_root
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError
 from ringrift.node.runtime.profile import absolute_profile
+from ringrift.node.runtime.settings import Settings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
 
@@ -100,9 +102,19 @@ LEGACY_DEFAULT_PROFILE = "laptop"
 
 
 def save_profile_name(paths: NodePaths, profile: str) -> None:
-    """Durably record the profile that the node was started with."""
+    """Durably record the profile that the node was started with, and any that it replaces."""
     reference = absolute_profile(profile)
+    # Without the file, `read_profile_name` only guesses.
+    former = read_profile_name(paths) if paths.profile.exists() else None
+    # A deployment may move a profile's file, which does not make it another profile.
+    if former is not None and Path(former).stem != Path(reference).stem:
+        write_atomically(RealDisk(paths.data), paths.former_profile.name, [os.fsencode(former)])
     write_atomically(RealDisk(paths.data), paths.profile.name, [os.fsencode(reference)])
+
+
+def note_profile_change(paths: NodePaths, settings: Settings) -> Settings:
+    """Return the settings, marked if the node has had another profile."""
+    return msgspec.structs.replace(settings, replaces_profile=paths.former_profile.exists())
 
 
 def read_profile_name(paths: NodePaths) -> str | None:

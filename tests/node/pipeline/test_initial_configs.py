@@ -1,6 +1,7 @@
-"""Only a new cluster with a server profile trains all twelve game configurations."""
+"""A new server profile trains all twelve game configurations, unless an operator chose some."""
 
 import pytest
+from msgspec.structs import replace
 
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.pipeline.shared import (
@@ -8,6 +9,7 @@ from ringrift.node.pipeline.shared import (
     effective_section,
     share_leader_profile,
 )
+from ringrift.node.runtime.directory import NodePaths, note_profile_change, save_profile_name
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -23,11 +25,11 @@ def create_empty_ledger():
     return ledger
 
 
-def list_configs(ledger, profile, **env):
-    settings = load_settings(profile, env)
+def list_configs(ledger, profile, is_changed=False, **env):
+    settings = replace(load_settings(profile, env), replaces_profile=is_changed)
     while commands := share_leader_profile(ledger.state, settings):
         ledger.do(commands[0])
-    assert not awaits_initial_configs(ledger.state, settings.pipeline)
+    assert not awaits_initial_configs(ledger.state, settings)
     return effective_section(ledger.state, settings.pipeline).configs
 
 
@@ -82,3 +84,25 @@ def test_unsetting_the_configurations_of_a_server_cluster_restores_all():
     assert list_configs(ledger, "cpu") == (CONFIG,)
     set_configs(ledger, "cpu", FROM_PROFILE)
     assert len(list_configs(ledger, "cpu")) == 12
+
+
+@pytest.mark.parametrize(("history", "count"), [("trial", 12), ("chosen", 1), ("cluster", 1)])
+def test_only_a_single_node_without_a_choice_follows_its_new_profile(history, count):
+    ledger = Ledger.bootstrap()
+    if history == "chosen":
+        set_configs(ledger, "laptop", f'["{CONFIG}"]')
+    if history == "cluster":
+        ledger.do(join_command("m"))
+    assert len(list_configs(ledger, "h100", is_changed=True)) == count
+    ledger.do(join_command("other"))
+    assert len(list_configs(ledger, "h100", is_changed=True)) == count
+    assert len(list_configs(ledger, "laptop")) == count
+
+
+def test_change_of_profile_is_remembered_across_restarts(tmp_path):
+    paths = NodePaths(tmp_path)
+    changes = []
+    for profile in ("/old/laptop.toml", "laptop", "h100", "h100"):
+        save_profile_name(paths, profile)
+        changes.append(note_profile_change(paths, load_settings("cpu", {})).replaces_profile)
+    assert changes == [False, False, True, True]

@@ -311,8 +311,8 @@ class PipelineSettings(Section, frozen=True):
     initial_configs: Annotated[
         Literal["default", "all"],
         Meta(
-            description="all makes a new cluster train all twelve game configurations, unless "
-            "configs is set; an existing cluster keeps its configurations"
+            description="all makes a new cluster, or a single node that changes to this profile, "
+            "train all twelve game configurations, unless configs is set"
         ),
     ] = "default"
     initial_models: Annotated[
@@ -710,7 +710,10 @@ class AlertsSettings(Section, frozen=True):
 
 
 class Settings(Section, frozen=True):
-    """All sections of a profile."""
+    """All sections of a profile.
+
+    `replaces_profile` is not a setting. It states that the node has had another profile before.
+    """
 
     profile: str
     node: NodeSettings = NodeSettings()
@@ -723,6 +726,7 @@ class Settings(Section, frozen=True):
     peers: PeersSettings = PeersSettings()
     backup: BackupSettings = BackupSettings()
     alerts: AlertsSettings = AlertsSettings()
+    replaces_profile: bool = False
 
 
 SECTIONS: dict[str, type[Section]] = {
