@@ -72,6 +72,7 @@ class Node:
         reports = ReportService(node, work.worker, replication)
         views = ViewService(node, reports)
         actions = ActionService(node, environment, replication)
+        builtin_models = BuiltinImporter(node, actions.handler, lambda: views.cache.models)
 
         # A node that is embedded in another command has no clients.
         client_services = [
@@ -104,7 +105,7 @@ class Node:
             replication,
             EvidenceWriter(node) if can_lead and not node.options.embedded else None,
             Endorser(node, node.peers) if can_lead and node.peers is not None else None,
-            BuiltinImporter(node, actions.handler) if can_lead else None,
+            builtin_models if can_lead else None,
             backups,
             ControllerService(node, views, backups),
         ]

@@ -14,7 +14,10 @@ from ringrift.node.api.references import read_builtin_model
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
+from ringrift.node.pipeline.models.initial_models import (
+    list_configs_awaiting_builtin,
+    list_configs_behind_builtin,
+)
 from ringrift.node.pipeline.models.parents import select_lineage
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
@@ -26,6 +29,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_VERSION_2, NEWEST
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
+from ringrift.wire.views import GainView, TrendView
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.context import fake_context
 from tests.support.node.process import PROFILE, NodeProcess
@@ -115,9 +119,51 @@ def test_missing_file_is_reported_and_does_not_block_other_configurations(monkey
         imported.append(read_builtin_model(request.config).config)
 
     node = fake_context(state=lambda: ledger.state, settings=Settings("test", pipeline=SETTINGS))
-    importer = BuiltinImporter(node, SimpleNamespace(act=act))
+    importer = BuiltinImporter(node, SimpleNamespace(act=act), lambda: None)
     assert str(tmp_path / f"{CONFIG}.safetensors") in trio.run(importer.import_missing)
     assert imported == [OTHER]
+
+
+def list_challenges(ledger: Ledger, lead: GainView | None, settings=SETTINGS) -> list[str]:
+    imported: list[str] = []
+
+    async def import_builtin(config: str) -> None:
+        imported.append(config)
+        import_model(ledger, read_builtin_model(config).sha256, builtin.NAME)
+
+    profile = Settings("test", pipeline=replace(settings, configs=(CONFIG,)))
+    node = fake_context(state=lambda: ledger.state, settings=profile)
+    view = SimpleNamespace(trends={CONFIG: TrendView(over_builtin=lead)})
+    importer = BuiltinImporter(node, SimpleNamespace(import_builtin=import_builtin), lambda: view)
+    for _ in range(2):
+        assert trio.run(importer.import_missing) == ""
+    return imported
+
+
+@pytest.mark.parametrize(
+    ("lead", "expected"),
+    [(GainView(-300, 80), [CONFIG]), (GainView(-100, 80), []), (GainView(200, 20), []), (None, [])],
+)
+def test_only_a_clearly_weaker_champion_is_challenged_and_only_once(lead, expected):
+    ledger = new_cluster()
+    trained = ledger.publish(1)
+    perform(ledger, SetChampion(config=CONFIG, model=trained))
+    assert list_challenges(ledger, lead, replace(SETTINGS, initial_models="random")) == []
+    assert list_challenges(ledger, lead) == expected
+    assert ledger.state.configs.rows[CONFIG].champion == trained
+
+
+def test_trial_run_that_ended_before_its_first_champion_is_challenged():
+    ledger = new_cluster()
+    ledger.publish(1)
+    assert list_challenges(ledger, None) == [CONFIG]
+
+
+@pytest.mark.compatibility
+def test_challenge_waits_for_the_end_of_an_upgrade():
+    ledger = new_cluster(NEWEST - 1)
+    ledger.publish(1)
+    assert list_configs_behind_builtin(ledger.state, SETTINGS, {}) == []
 
 
 @pytest.mark.compatibility

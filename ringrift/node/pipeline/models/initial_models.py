@@ -2,11 +2,17 @@
 
 The model becomes champion without a match, so games start immediately, and a successor must beat
 it. A cluster that trains another architecture starts that one from the built-in model too.
+
+A configuration that already has models may be far behind, after a trial run from random weights or
+an upgrade. There, the built-in model is an ordinary candidate, and the promotion test decides.
 """
+
+from collections.abc import Mapping
 
 from ringrift import builtin
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import TrendView
 
 
 def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSettings) -> list[str]:
@@ -15,14 +21,33 @@ def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSetting
     Nodes of earlier releases would damage the model in its first training jobs, so a cluster that
     includes one starts as that release does.
     """
+    unstarted = [it for it in _list_builtin_configs(state, settings) if _is_unstarted(state, it)]
+    return unstarted if state.expected_features.builtin_models else []
+
+
+def list_configs_behind_builtin(
+    state: ClusterState, settings: PipelineSettings, trends: Mapping[str, TrendView]
+) -> list[str]:
+    """Return the started configurations whose champion is clearly weaker, or that have none.
+
+    A close champion is not challenged, because a promotion restarts training from the winner. The
+    challenge also waits for an upgrade to finish, so that every node can load the model.
+    """
+
+    def is_behind(config: str) -> bool:
+        if state.configs.rows[config].champion is None:
+            return True
+        lead = trends[config].over_builtin if config in trends else None
+        return lead is not None and lead.elo + lead.margin < 0
+
+    started = [it for it in _list_builtin_configs(state, settings) if not _is_unstarted(state, it)]
+    return list(filter(is_behind, started)) if state.features.is_newest else []
+
+
+def _list_builtin_configs(state: ClusterState, settings: PipelineSettings) -> list[str]:
     if settings.initial_models != "builtin" or settings.warm_start:
         return []
-    unstarted = [
-        config
-        for config in settings.configs
-        if state.configs.is_active(config) and _is_unstarted(state, config)
-    ]
-    return unstarted if state.expected_features.builtin_models else []
+    return list(filter(state.configs.is_active, settings.configs))
 
 
 def _is_unstarted(state: ClusterState, config: str) -> bool:
