@@ -31,7 +31,8 @@ def init(
         Timing, Parameter(help="Network latency class, which determines all timeouts.")
     ] = "lan",
     root: Annotated[
-        Path, Parameter(help="Where to write the root key; move it off this machine.")
+        Path,
+        Parameter(help="Where to write the root key. Move it away once the voters have joined."),
     ] = Path(ROOT_FILE),
     profile: NodeProfile = None,
     data: DataDirectory = None,

@@ -31,6 +31,7 @@ class NodePaths:
         self.log = data / "log"  # the Raft log and snapshots
         self.reserve = data / "reserve"  # space for the Raft log on a full disk
         self.tls = data / "tls"  # key and certificates; absent on a standalone node
+        self.root_location = self.tls / "root-location"  # where `init` wrote the root key
         self.pending_tls = data / "tls.pending"  # credentials of a node that `init` is converting
         self.token_hash = data / "token.sha256"  # identifies the token that this member joined with
         self.seeds = data / "seeds.json"  # voter addresses to use until the state is available

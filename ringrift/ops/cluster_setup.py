@@ -3,7 +3,6 @@
 import datetime as dt
 import os
 import secrets
-import shlex
 from functools import partial
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from ringrift.node.lifecycle.create import (
     has_joined_with_token,
     require_unused,
 )
+from ringrift.node.lifecycle.root_key import record_root_location
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -181,9 +181,9 @@ def _describe_member(identity: Identity, paths: NodePaths) -> dict[str, object]:
 def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
     now = dt.datetime.now(dt.UTC)
-    keep_root = partial(_write_root_key, root)
+    keep_root = partial(_write_root_key, paths, root)
     if finish_conversion(paths, int(now.timestamp() * 1000)):
-        return f"Finished the interrupted init in {paths.data}. Keep the root key that it wrote."
+        return f"Finished the interrupted init in {paths.data}."
     identity = read_identity(paths)
     if identity is None or has_joined(paths):
         require_unused(paths)
@@ -197,7 +197,7 @@ def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path)
             f"{identity.node_id} in {paths.data} is now the first voter of a cluster that other "
             "machines can join. It keeps its games, models and ratings."
         )
-    return f"{summary}\nThe root key is in {root}: move it to a safe place off this machine."
+    return summary
 
 
 def _require_free_root(path: Path) -> None:
@@ -205,8 +205,9 @@ def _require_free_root(path: Path) -> None:
         raise UserError(f"{path} exists; choose another file with --root")
 
 
-def _write_root_key(path: Path, pem: bytes) -> None:
+def _write_root_key(paths: NodePaths, path: Path, pem: bytes) -> None:
     _require_free_root(path)
+    record_root_location(paths, path, pem)
     try:
         write_private_file(path, pem)
     except OSError as error:
@@ -235,9 +236,8 @@ def _format_init_steps(paths: NodePaths, root: Path, options: str) -> str:
     return (
         f"Next: {start}`ringrift join` on each other machine, and `ringrift tui{options}` here to "
         f"admit them. For an unattended machine, use `ringrift token create{options}`.\n"
-        "Only this voter can sign certificates: while it is down, no machine can join or renew. "
-        "Once a second voter has joined, copy the root key to it and run there: "
-        f"ringrift operator authority --root {shlex.quote(root.name)}"
+        f"The root key is in {root}. While it is there, each new voter can sign certificates too. "
+        "Once the voters have joined, move it to a safe place off this machine."
     )
 
 

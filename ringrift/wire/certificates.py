@@ -93,12 +93,32 @@ def create_root(now: dt.datetime) -> Authority:
 
 def create_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
     """Create the intermediate authority that a voter uses to sign member certificates."""
-    key, name = generate_key(), _build_name(_SIGNER_PREFIX + node)
+    key = generate_key()
+    return Authority(key, issue_signer_certificate(root, node, key.public_key(), now))
+
+
+def issue_signer_certificate(
+    root: Authority, node: str, key: PublicKey, now: dt.datetime
+) -> x509.Certificate:
+    """Issue a voter's intermediate certificate, which cannot sign another intermediate."""
+    name = _build_name(_SIGNER_PREFIX + node)
     expires_at = min(
         now + dt.timedelta(days=INTERMEDIATE_DAYS), root.certificate.not_valid_after_utc
     )
-    builder = _create_builder(name, root.certificate.subject, key.public_key(), now, expires_at)
-    return Authority(key, _add_ca_extensions(builder, 0).sign(root.key, hashes.SHA256()))
+    builder = _create_builder(name, root.certificate.subject, key, now, expires_at)
+    return _add_ca_extensions(builder, 0).sign(root.key, hashes.SHA256())
+
+
+def read_signer(pem: bytes, key: PrivateKey, node: str, root: x509.Certificate) -> Authority:
+    """Parse a voter's intermediate. Raises `CertificateError` for another key, voter or root."""
+    certificate = read_certificates(pem)[0]
+    try:
+        certificate.verify_directly_issued_by(root)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm) as error:
+        raise CertificateError("The signing certificate was not issued by the root.") from error
+    if certificate.public_key() != key.public_key() or read_signer_id(certificate) != node:
+        raise CertificateError("The signing certificate has a different ID or key.")
+    return Authority(key, certificate)
 
 
 def issue_certificate(

@@ -180,6 +180,26 @@ class RenewReply(msgspec.Struct, frozen=True):
     voters: dict[str, tuple[Place, ...]] = {}
 
 
+class SignerRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /signer`.
+
+    Attributes:
+        request: A PEM certificate signing request for the voter's new signing key.
+    """
+
+    request: Pem
+
+
+class SignerReply(msgspec.Struct, frozen=True):
+    """The response of `POST /signer`.
+
+    Attributes:
+        certificate: The voter's signing certificate, as PEM.
+    """
+
+    certificate: Pem
+
+
 def hash_secret(secret: str) -> str:
     """Return the SHA-256 of a hex secret, under which a token or a join request is stored."""
     return hashlib.sha256(bytes.fromhex(secret)).hexdigest()

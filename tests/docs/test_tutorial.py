@@ -47,7 +47,8 @@ def has_champion(status: StatusView) -> bool:
 
 
 def is_connected(status: StatusView) -> bool:
-    return len(status.voters) == 3 and status.alive_peers == 2 and status.leader_id is not None
+    signers = sum(bool(node.signer) for node in status.nodes)
+    return len(status.voters) == signers == 3 and status.alive_peers == 2 and bool(status.leader_id)
 
 
 def has_new_leader(status: StatusView) -> bool:
@@ -162,10 +163,6 @@ def test_tutorial_commands_succeed(shell: Shell) -> None:
         elif command.startswith("ringrift match"):
             replace_with_untrained_model(shell.directory / "champion.safetensors")
             shell.run(f"{command} --simulations 0")
-        elif command.startswith("ringrift restart"):
-            old_process = psutil.Process(shell.fetch_status(command.split()[2]).pid)
-            shell.run(command)
-            old_process.wait(DEADLINE_S)
         else:
             shell.run(command)
 

@@ -15,6 +15,7 @@ MODULES: Final = (
     "node/net/joining.py",
     "node/net/pairing.py",
     "node/net/reissue.py",
+    "node/net/signers.py",
     "wire/certificates.py",
     # State transitions
     "node/state/apply_*.py",

@@ -32,7 +32,7 @@ Rules = Mapping[str, Union[Owned, "Rules"]]
 _TEMPORARY: Rules = {r"\.ringrift-[0-9a-f]{16}\.partial|\.[0-9a-f]{16}\.part": Owned.FILE}
 _TLS: Rules = {
     **_TEMPORARY,
-    r"(root\.pem|(node|signer)\.(key|pem)|renewal-attempt)(\.tmp)?": Owned.FILE,
+    r"(root\.pem|(node|signer)\.(key|pem)|renewal-attempt|root-location)(\.tmp)?": Owned.FILE,
 }
 _BLOB_FOLDERS: Rules = {
     r"[0-9a-f]{2}|incoming": {**_TEMPORARY, r"[0-9a-f]{64}(-\d+)*": Owned.FILE},

@@ -1,8 +1,12 @@
 """Issue certificates with the cluster's root key, which operators keep offline."""
 
 import datetime as dt
+import os
+from contextlib import suppress
+from pathlib import Path
 
-from ringrift.base.writing import write_private_file
+from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
     require_identity,
@@ -22,6 +26,26 @@ def read_root(pem: bytes) -> certificates.Authority:
             "The key and the certificate in the root file do not match."
         )
     return root
+
+
+def record_root_location(paths: NodePaths, path: Path, pem: bytes) -> None:
+    """Record where the root key `pem` is written, and the fingerprint of its certificate."""
+    fingerprint = certificates.root_fingerprint(read_root(pem).certificate)
+    create_directory(paths.tls, 0o700)
+    write_private_file(paths.root_location, f"{fingerprint}\n".encode() + bytes(path.absolute()))
+
+
+def find_root_key(paths: NodePaths, only_at: Path | None = None) -> certificates.Authority | None:
+    """Return the root key if it is still where it was recorded, and that is `only_at` if given."""
+    # Operators are told to move the file, and another cluster's key may have taken its name.
+    with suppress(OSError, certificates.CertificateError):
+        fingerprint, _, location = read_bounded(paths.root_location, MIB).partition(b"\n")
+        path = Path(os.fsdecode(location))
+        root = read_root(read_bounded(path, MIB))
+        is_same = certificates.root_fingerprint(root.certificate).encode() == fingerprint
+        if is_same and (only_at is None or only_at.samefile(path)):
+            return root
+    return None
 
 
 def renew_expired_certificate(
@@ -76,8 +100,5 @@ def authorize_signer(
     ):
         return False, credentials.signer.certificate.not_valid_after_utc
     signer = certificates.create_signer(root, identity.node_id, now)
-    # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
-    (paths.tls / own.SIGNER).unlink(missing_ok=True)
-    write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
-    write_private_file(paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate))
+    own.write_signer(paths.tls, signer)
     return True, signer.certificate.not_valid_after_utc

@@ -2,9 +2,9 @@
 
 `RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
 clients without a certificate may only request one, members may read and renew their certificates,
-nodes may transfer blobs, and operators may submit actions, read logs and export files. Membership
-and expiry are checked before each request and every second while it runs, so they also end event
-streams and downloads.
+nodes may transfer blobs, voters may request a signing certificate, and operators may submit
+actions, read logs and export files. Membership and expiry are checked before each request and every
+second while it runs, so they also end event streams and downloads.
 
 The leader calls `authorize_proposal` for every command from a peer. A node may only modify its own
 sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
@@ -46,6 +46,7 @@ T = TypeVar("T")
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
 REISSUE_PATH = "/reissue"
+SIGNER_PATH = "/signer"
 LOGS_PATH, FILES_PREFIX = "/logs", "/files/"
 READ_METHODS = ("GET", "HEAD")
 MAX_REQUESTS_PER_MEMBER = 32
@@ -268,6 +269,10 @@ def authorize_request(
         if role in NODE_ROLES:
             return None
         return RequestError(403, f"Only nodes may transfer files; {subject.node} has role {role}")
+    if path == SIGNER_PATH:
+        if role == "voter":
+            return None
+        return RequestError(403, f"Only voters may sign certificates; {subject.node} is a {role}")
     is_logs = path == LOGS_PATH or path.startswith(f"{LOGS_PATH}/")
     if role != "operator" and (is_logs or path.startswith(FILES_PREFIX)):
         activity = "Reading logs" if is_logs else "Downloading models and games"

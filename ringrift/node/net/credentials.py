@@ -4,6 +4,7 @@ tls/root.pem      the cluster's root certificate
 tls/node.key      this node's private key (mode 0600), which never leaves the machine
 tls/node.pem      this node's certificate and the intermediate that signed it
 tls/signer.*      a voter's intermediate key and certificate, used to sign member certificates
+tls/root-location where `ringrift init` wrote the root key
 """
 
 import datetime as dt
@@ -121,10 +122,10 @@ class Credentials:
 
 
 def create_cluster_credentials(
-    node: str, now: dt.datetime
+    node: str, now: dt.datetime, root: certificates.Authority | None = None
 ) -> tuple[Credentials, certificates.Authority]:
-    """Create the first voter's credentials and the root authority, which is stored offline."""
-    root = certificates.create_root(now)
+    """Create the first voter's credentials and, unless it is given, the root authority."""
+    root = root or certificates.create_root(now)
     return create_voter_credentials(root, node, now), root
 
 
@@ -143,12 +144,17 @@ def write(directory: Path, credentials: Credentials) -> None:
     write_private_file(directory / KEY, certificates.encode_key(credentials.key))
     write_private_file(directory / ROOT, certificates.encode_certificates(credentials.root))
     if credentials.signer is not None:
-        write_private_file(directory / SIGNER_KEY, certificates.encode_key(credentials.signer.key))
-        write_private_file(
-            directory / SIGNER, certificates.encode_certificates(credentials.signer.certificate)
-        )
+        write_signer(directory, credentials.signer)
     # Write the chain last, because its presence marks the directory as complete.
     write_private_file(directory / CHAIN, certificates.encode_certificates(*credentials.chain))
+
+
+def write_signer(directory: Path, signer: certificates.Authority) -> None:
+    """Save or replace a voter's signing key and certificate."""
+    # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
+    (directory / SIGNER).unlink(missing_ok=True)
+    write_private_file(directory / SIGNER_KEY, certificates.encode_key(signer.key))
+    write_private_file(directory / SIGNER, certificates.encode_certificates(signer.certificate))
 
 
 def read(directory: Path) -> Credentials | None:
@@ -207,11 +213,15 @@ class CertificateIssuer:
         signer = self.credentials().signer
         if signer is None or not certificates.is_valid_at(signer.certificate, self.now()):
             raise RequestError(503, f"{self.node} cannot sign certificates; try another voter")
+        self.require_accurate_clock()
+        return signer
+
+    def require_accurate_clock(self) -> None:
+        """Raise `RequestError` if a certificate would get the wrong dates."""
         if not self.clocks.may_sign():
             raise RequestError(
                 503, f"{self.node} cannot sign certificates: {self.clocks.describe_skew()}"
             )
-        return signer
 
     def issue_chain(self, member: str, key: certificates.PublicKey, role: Role) -> str:
         """Issue a certificate for a member's role and return the PEM chain."""
@@ -431,7 +441,7 @@ class CertificateRenewer:
         else:
             path = RENEW_PATH
             body = RenewRequest(request)
-        response = await self._try_peers("POST", path, msgspec.json.encode(body))
+        response = await self.try_peers("POST", path, msgspec.json.encode(body))
         return json_decoder(RenewReply).decode(response).chain.encode()
 
     async def _install(self, new: Credentials) -> None:
@@ -439,7 +449,9 @@ class CertificateRenewer:
         chain = certificates.encode_certificates(*new.chain)
         await self.blocking(lambda: write_private_file(self.directory / CHAIN, chain))
         # Open connections keep using the old certificate.
-        self.holder.credentials, self.holder.contexts = new, contexts
+        # A signing certificate may have arrived during the renewal.
+        self.holder.credentials = replace(self.holder.credentials, chain=new.chain)
+        self.holder.contexts = contexts
         self.renewed += 1
         log.info("certificate renewed", until=str(new.chain[0].not_valid_after_utc))
 
@@ -457,12 +469,12 @@ class CertificateRenewer:
         if self.holder.connected_peers() or not self.holder.list_contacts():
             return ""
         try:
-            await self._try_peers("GET", "/health", b"")
+            await self.try_peers("GET", "/health", b"")
         except RenewalError as error:
             return str(error) if error.status == 403 else ""
         return ""
 
-    async def _try_peers(self, method: str, path: str, body: bytes) -> bytes:
+    async def try_peers(self, method: str, path: str, body: bytes) -> bytes:
         """Try each peer in turn, voters first. Raises `RenewalError` if all fail."""
         errors = [RenewalError("no peer addresses are known")]
 

@@ -13,6 +13,7 @@ from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S
+from ringrift.node.lifecycle.root_key import find_root_key
 from ringrift.node.lifecycle.seeds import SeedKeeper
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.mdns import Announcement
@@ -28,6 +29,7 @@ from ringrift.node.net.pairing import DENY_TOPIC, LOOKUP_TOPIC, PairingHandler, 
 from ringrift.node.net.peers import Peers
 from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
+from ringrift.node.net.signers import SignerRequester, build_signer_route
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
@@ -98,6 +100,8 @@ class PeerService(Service):
             Loop("receipts", "upload receipts", self._receipts.run),
         ]
         if isinstance(node.replica, Voter):
+            requester = SignerRequester(renewal)
+            loops.append(Loop("signer", "signing certificate", requester.run, MAX_BACKOFF_S))
             loops.append(build_autopilot_loop(node, node.replica))
         issuer = CertificateIssuer(node.me, lambda: peers.credentials, node.utc_now, peers.clocks)
         joining = JoinHandler(
@@ -117,6 +121,7 @@ class PeerService(Service):
             build_join_route(joining, node.clock.now),
             build_reissue_route(reissue),
             build_renew_route(issuer, node.state),
+            build_signer_route(issuer, partial(node.bulk, partial(find_root_key, node.paths))),
             build_blob_route(BlobServer(node.blobs, node.bulk, node.clock)),
         ]
         super().__init__(loops, routes)

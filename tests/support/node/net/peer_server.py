@@ -21,6 +21,7 @@ from ringrift.node.api.routes import build_actions_route, build_app, build_monit
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.lifecycle.create import create_cluster
+from ringrift.node.lifecycle.root_key import find_root_key, record_root_location
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import CertificateIssuer
@@ -29,6 +30,7 @@ from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.pairing import DENY_TOPIC, PairingHandler, build_pairing_routes
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
+from ringrift.node.net.signers import build_signer_route
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
@@ -163,6 +165,7 @@ class PeerServer:
             build_join_route(join_handler, clock.now),
             build_reissue_route(self.reissue),
             build_renew_route(signing, state),
+            build_signer_route(signing, partial(blocking, partial(find_root_key, self.paths))),
             build_blob_route(blob_server),
             *build_pairing_routes(self.pairing),
             *monitoring,
@@ -259,9 +262,12 @@ async def run_peer_server(tmp_path: Path, limit_s: float = 360) -> AsyncIterator
     """Create a single-voter cluster and serve its peer port."""
     paths = NodePaths(tmp_path / "first")
     paths.data.mkdir(parents=True)
-    identity = create_cluster(
-        paths, "first", "local", lambda n: "ab" * (n // 2), NOW, lambda root: None
-    )
+
+    def keep_root(pem: bytes) -> None:
+        (tmp_path / "root.pem").write_bytes(pem)
+        record_root_location(paths, tmp_path / "root.pem", pem)
+
+    identity = create_cluster(paths, "first", "local", lambda n: "ab" * (n // 2), NOW, keep_root)
     credentials = own.read(paths.tls)
     assert credentials is not None
     with trio.fail_after(limit_s):
