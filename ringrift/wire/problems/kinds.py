@@ -128,6 +128,7 @@ SINGLE_SIGNER = ProblemKind(
     "only {name} can sign certificates",
     "Only one voter of a multi-node cluster has a signing certificate.",
     effect=f"while it is down, {_NO_SIGNING}",
+    report_after_s=60.0,  # A new voter restarts, and then requests its signing certificate.
     clear_after_s=3.0,
     check="signers",
 )

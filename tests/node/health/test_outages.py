@@ -155,7 +155,8 @@ def test_single_signer_is_only_a_warning() -> None:
     monitor = Monitor()
     for node in NODES:
         monitor.describe(node, signs=node == "n")
-    assert exit_code(monitor.run()) == 0 and monitor.kinds == {"single_signer"}
+    assert monitor.run(50).problems == ()  # A new voter is about to become a signer.
+    assert exit_code(monitor.run(15)) == 0 and monitor.kinds == {"single_signer"}
     monitor.describe("a", signs=True)
     assert monitor.run(5).problems == ()
 
