@@ -1,6 +1,7 @@
-"""Handle SIGINT and SIGTERM for the duration of a block. Use these only in the main thread."""
+"""Handle signals for the duration of a block. Only the main thread can install a handler."""
 
 import signal
+import sys
 import threading
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
@@ -34,3 +35,18 @@ def defer_interrupts() -> Generator[threading.Event]:
 
     with handle_interrupts(request_stop):
         yield requested
+
+
+@contextmanager
+def exit_on_termination() -> Generator[None]:
+    """Raise `SystemExit` for the signals that would otherwise end the process without cleanup."""
+    is_main = threading.current_thread() is threading.main_thread()
+    candidates = (signal.SIGTERM, signal.SIGHUP) if is_main else ()
+    numbers = [number for number in candidates if signal.getsignal(number) is signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)

@@ -5,15 +5,14 @@ import fcntl
 import os
 import secrets
 import shutil
-import signal
 import stat
-import sys
-import threading
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from ringrift.base.signals import exit_on_termination
 
 PRIVATE: Final = 0o600
 """The mode of a file that only its owner may read."""
@@ -54,7 +53,7 @@ def pending_file(directory: Path, mode: int | None = None) -> Generator[PendingF
     def create(name: str, flags: int) -> int:
         return os.open(name, flags, 0o666 if mode is None else PRIVATE)
 
-    with _exit_on_termination():
+    with exit_on_termination():
         try:
             with open(path, "x+b", opener=create) as file:
                 _lock(file.fileno())
@@ -116,7 +115,7 @@ def append_lines(path: Path) -> Generator[BinaryIO]:
 def scratch_directory(parent: Path) -> Generator[Path]:
     """Yield a private directory for intermediate files that are too large for `/tmp`."""
     path = _choose_temporary_path(parent)
-    with _exit_on_termination():
+    with exit_on_termination():
         path.mkdir(0o700)
         try:
             with _open_descriptor(path) as descriptor:
@@ -206,18 +205,3 @@ def _open_descriptor(path: Path, flags: int = 0) -> Generator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
-
-
-@contextmanager
-def _exit_on_termination() -> Generator[None]:
-    """Raise `SystemExit` for the signals that would otherwise end the process without cleanup."""
-    is_main = threading.current_thread() is threading.main_thread()
-    candidates = (signal.SIGTERM, signal.SIGHUP) if is_main else ()
-    numbers = [number for number in candidates if signal.getsignal(number) is signal.SIG_DFL]
-    for number in numbers:
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
-    try:
-        yield
-    finally:
-        for number in numbers:
-            signal.signal(number, signal.SIG_DFL)

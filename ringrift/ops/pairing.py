@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from ringrift.base.errors import UserError
+from ringrift.base.signals import exit_on_termination
 from ringrift.client import ClientError
 from ringrift.client.addresses import peer_url
 from ringrift.client.enrollment import post_with_failover
@@ -84,11 +85,12 @@ class Pairing:
     def send(self, join: JoinRequest) -> JoinReply:
         """Return the membership once both ends have confirmed. Raises `UserError` otherwise."""
         try:
-            self._confirm(self._open(join))
-            return self._await_approval()
+            with exit_on_termination():
+                self._confirm(self._open(join))
+                return self._await_approval()
         except ClientError as error:
             raise UserError(f"Could not join: {error}", exit_code=1) from error
-        except (UserError, KeyboardInterrupt):
+        except BaseException:  # A closed terminal causes SIGHUP, or an error from the prompt.
             with suppress(ClientError):  # The request also expires.
                 self._post(p.POLL_PATH, p.PairPoll(self._nonce, "withdraw"), p.PairResult)
             raise

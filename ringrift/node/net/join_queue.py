@@ -59,7 +59,15 @@ class JoinQueue:
             raise RequestError(429, "too many join requests; try again later, or use a token")
 
     def add(self, commitment: str, request: PendingJoin) -> None:
-        """Store a request that `reserve` has just accepted."""
+        """Store a request that `reserve` has just accepted.
+
+        It replaces an earlier request of the same machine, whose process was probably killed.
+        """
+        self._requests = {
+            name: each
+            for name, each in self._requests.items()
+            if (each.key, each.address) != (request.key, request.address)
+        }
         request.expires_at = self._now() + REQUEST_LIFETIME_S
         self._requests[commitment] = request
 

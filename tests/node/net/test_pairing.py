@@ -2,6 +2,7 @@
 
 import re
 import secrets
+import signal
 from functools import partial
 from unittest.mock import Mock
 
@@ -27,7 +28,7 @@ from ringrift.wire.join import JoinRequest, Place, Token, hash_secret, write_tok
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import JoinRequestView
 from tests.support.cli import ringrift
-from tests.support.node.net.peer_server import reserve_closed_port, run_peer_server
+from tests.support.node.net.peer_server import NOW, reserve_closed_port, run_peer_server
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 
@@ -284,3 +285,24 @@ async def test_token_with_stale_addresses_uses_discovery(server, tmp_path, is_sa
         options = ("--name", "new", "--data", tmp_path / "new")
         done = await trio.to_thread.run_sync(ringrift, "join", write_token(token), *options)
     assert (done.returncode, list_roles(server)) == ((0, ["node"]) if is_same_root else (1, []))
+
+
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
+def test_closed_terminal_withdraws_the_request(monkeypatch, number):
+    root = certificates.encode_certificates(certificates.create_root(NOW).certificate).decode()
+    user = Mock(ask=lambda _: signal.getsignal(number)(number, None))
+    attempt = pairing.Pairing(Place("voter", 1), p.ClusterInfo("ab" * 16, "a", root), None, user)
+    post = Mock(return_value=p.PairReply("0" * 64))
+    monkeypatch.setattr(attempt, "_post", post)
+    with pytest.raises(SystemExit):
+        attempt.send(JoinRequest("00" * 16, build_request()[0].request, "new"))
+    assert post.call_args.args[1].step == "withdraw"
+
+
+async def test_second_request_of_a_machine_replaces_the_first(server):
+    key = certificates.generate_key()
+    for address in ("10.0.0.2", "10.0.0.3", "10.0.0.2"):
+        request, nonce = build_request(key)
+        server.pairing.open(request, address)
+        await server.pairing.poll(p.PairPoll(nonce, "reveal"))
+    assert [view.address for view in server.pairing.list_views()] == ["10.0.0.3", "10.0.0.2"]
