@@ -14,9 +14,9 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.cli.shared.options import AsJson, DataDirectory, JoinFile, NodeProfile
-from ringrift.cli.shared.output import Console, json_result
+from ringrift.cli.shared.output import Console, json_result, print_note
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.ops.join_token import TokenSource
+from ringrift.ops.join_token import TERMINAL_HINT, TokenSource
 from ringrift.wire.join import Timing
 
 ROOT_FILE = "ringrift-root.pem"
@@ -82,7 +82,10 @@ def join(
     source = TokenSource.take(join_file, " ".join(token) if token else None)
     with json_result(as_json) as result:
         # Scripts pipe a token to a plain `ringrift join`.
-        if source.is_given or (at is None and not sys.stdin.isatty()):
+        is_piped = not source.is_given and at is None and not sys.stdin.isatty()
+        if is_piped:
+            print_note(f"Reading a join token from standard input. {TERMINAL_HINT}")
+        if source.is_given or is_piped:
             result.update(cluster_setup.join(source, profile, data, name, at, Console()))
         else:
             result.update(cluster_setup.request_admission(profile, data, name, at, Console()))

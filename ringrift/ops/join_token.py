@@ -14,6 +14,7 @@ from ringrift.base.text import decode_text, read_text
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, read_token
 
 MAX_FILE_BYTES = 64 * KIB
+TERMINAL_HINT = "To join without a token, run `ringrift join` in a terminal (`ssh -t`)."
 _TOKEN_LIKE = re.compile(r"rr1\.[\w-]{20}|[\w-]{64}", re.IGNORECASE)
 _OPTION = re.compile(r"(?:^| )(--[a-z][a-z_-]{2,19}|^-[a-z])(?:[ =]|$)")
 
@@ -54,12 +55,7 @@ class TokenSource:
             )
         if self.variable is not None:
             return _parse_token(self.variable, TOKEN_VARIABLE)
-        try:
-            return _read_token_file("-")
-        except TokenFormatError as error:
-            raise TokenFormatError(
-                f"{error}\nTo join without a token, run `ringrift join` in a terminal (`ssh -t`)."
-            ) from error
+        return _read_token_file("-")
 
 
 def _read_token_file(name: str) -> Token:

@@ -10,6 +10,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import textwrap
 from collections.abc import Iterator
@@ -287,3 +288,12 @@ def test_operator_first_connects_to_the_address_given_with_at(cluster):
     cluster.role = "operator"
     ringrift("join", cluster.text, "--at", "127.0.0.2")
     assert str(Target().locate()[0]) == "https://127.0.0.2:8775"
+
+
+def test_join_explains_why_it_waits_for_standard_input(cluster, monkeypatch):
+    def read(_):
+        assert "ssh -t" in sys.stderr.buffer.getvalue().decode()
+        return cluster.token
+
+    monkeypatch.setattr(TokenSource, "read", read)
+    assert ringrift("join").returncode == 0
