@@ -11,11 +11,12 @@ from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, flag
-from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.submit import submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present.nodes import describe_join_request
 from ringrift.wire.actions import ApproveJoin, DenyJoin
+from ringrift.wire.impact import describe_replaced_members
 from ringrift.wire.pairing import parse_code
 
 
@@ -57,3 +58,6 @@ def admit(
         else:
             lines = [f"{each.code}  {describe_join_request(each)}" for each in requests]
             print("\n".join(lines) or "No join requests. Run `ringrift join` on the new machine.")
+            for request in requests:
+                for message in describe_replaced_members(status, request):
+                    warn(message)

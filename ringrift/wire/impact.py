@@ -7,6 +7,7 @@ from typing import Literal
 from ringrift.base.quorum import count_quorum
 from ringrift.wire.actions import (
     ActionRequest,
+    ApproveJoin,
     ChangeRole,
     DenyJoin,
     DropGames,
@@ -18,7 +19,7 @@ from ringrift.wire.actions import (
     SetTiming,
     TransferLeadership,
 )
-from ringrift.wire.views import NodeView, StatusView
+from ringrift.wire.views import JoinRequestView, NodeView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
 
 
@@ -26,7 +27,7 @@ from ringrift.wire.work_kinds import WORK_KINDS
 class ActionWarning:
     """A consequence that the operator should see before an action is submitted."""
 
-    code: Literal["quorum", "last_worker", "unreachable", "last_champion"]
+    code: Literal["quorum", "last_worker", "unreachable", "last_champion", "replacement"]
     message: str
 
 
@@ -83,6 +84,7 @@ def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWa
         *_check_last_worker(status, action),
         *_check_delay(status, action),
         *_check_last_champion(status, action),
+        *_check_replacement(status, action),
     )
 
 
@@ -187,3 +189,37 @@ def _check_last_champion(status: StatusView, action: ActionRequest) -> Iterator[
             f"{config.name} has no previous champion. A rollback leaves it without one, and "
             "rejects every model trained from the current champion.",
         )
+
+
+def _check_replacement(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+    for request in status.join_requests or ():
+        if isinstance(action, ApproveJoin) and request.code == action.code:
+            for message in describe_replaced_members(status, request):
+                yield ActionWarning("replacement", message)
+
+
+def describe_replaced_members(status: StatusView, request: JoinRequestView) -> Iterator[str]:
+    """Name each unreachable member with a joining machine's name or address, and how to remove it.
+
+    A reinstalled voter would otherwise count twice, and its old self would use up a failure.
+    """
+    down = {node.id for node in status.nodes if is_unreachable(node)}
+    for member in status.members:
+        hosts = {address.rpartition(":")[0].strip("[]") for address in member.addresses}
+        has_address = request.address in hosts
+        if (
+            member.id in down
+            and not member.ephemeral
+            and (has_address or member.name == request.name)
+        ):
+            removal = format_removal(member.id, is_voter=member.role == "voter")
+            yield (
+                f"{request.name} seems to replace {member.id}, which is unreachable and has the "
+                f"same {'address' if has_address else 'name'}. If so, run {removal}."
+            )
+
+
+def format_removal(member: str, *, is_voter: bool) -> str:
+    """Return the commands that remove a member from its cluster."""
+    demotion = f"`ringrift operator role {member} node`, then " if is_voter else ""
+    return f"{demotion}`ringrift operator revoke {member}`"

@@ -1,5 +1,6 @@
 """Outages are reported quickly and with their cause, and planned restarts are not outages."""
 
+import re
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -17,7 +18,8 @@ from ringrift.present.status_summary import format_summary
 from ringrift.tui.panels.configs import STAGES, get_stage_age
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
-from ringrift.wire.views import StatusView
+from ringrift.wire.join import Place
+from ringrift.wire.views import JoinRequestView, StatusView
 from tests.support import dashboard
 from tests.support.node.health.monitor import HEALTHY, NODES, Monitor
 
@@ -217,3 +219,22 @@ def test_member_that_never_started_is_named_after_a_minute(ephemeral: bool) -> N
     assert not status.problems and format_summary(status).startswith("○ 1 never started")
     named = [problem.what for problem in monitor.run(60).problems]
     assert named == ([] if ephemeral else ["ghost never started"])
+
+
+@pytest.mark.parametrize(
+    ("name", "address", "dead", "commands"),
+    [
+        ("b", "10.0.0.9", "b", ["role b node", "revoke b"]),
+        ("new", "fd00::4", "x", ["revoke x"]),
+        ("b", "fd00::4", "a", []),
+    ],
+)
+def test_approval_names_the_member_that_a_machine_replaces(name, address, dead, commands) -> None:
+    monitor = Monitor()
+    monitor.describe("x", reach=Reach(addresses=(Place("fd00::4", 8775),)))
+    request = JoinRequestView(code="1111-2222-3333", name=name, address=address, expires_in_s=1)
+    status = replace(monitor.run(10, dead=dead), join_requests=(request,))
+    warnings = action_warnings(status, actions.ApproveJoin(request.code))
+    assert (
+        re.findall("`ringrift operator (.*?)`", "".join(it.message for it in warnings)) == commands
+    )
