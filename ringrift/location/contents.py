@@ -40,6 +40,11 @@ def holds_standalone_node(paths: NodePaths) -> bool:
     return _any_exists(paths.identity) and not _any_exists(*credentials)
 
 
+def has_unfinished_setup(paths: NodePaths) -> bool:
+    """Return whether a command such as `join` was interrupted, possibly while it moved a node."""
+    return _any_exists(paths.intent, paths.log / "vote") and not _any_exists(paths.identity)
+
+
 def is_unserved(path: Path) -> bool:
     """Return whether it is certain that no process listens on a Unix socket path."""
     if not os.access(path, os.F_OK):

@@ -8,7 +8,13 @@ from pathlib import Path
 
 from ringrift.base.paths import list_data_roots
 from ringrift.location.accounts import build_sudo_error, find_sudo_account, require_owner
-from ringrift.location.contents import holds_node, holds_user_credentials, is_member, is_unserved
+from ringrift.location.contents import (
+    has_unfinished_setup,
+    holds_node,
+    holds_user_credentials,
+    is_member,
+    is_unserved,
+)
 from ringrift.location.paths import (
     DEFAULT_PROFILE,
     NodePaths,
@@ -44,7 +50,8 @@ def locate(
     3. A cluster member.
     4. An operator's or viewer's credentials, unless the caller needs a node's files.
     5. A standalone node.
-    6. The profile's own directory, for a new node.
+    6. An unfinished `init`, `join`, `leave` or `restore`.
+    7. The profile's own directory, for a new node.
 
     If a rule matches several nodes, the only running one is selected. Without a profile, the
     machine's only running node also replaces a stopped node for `Need.CONNECTION`.
@@ -76,6 +83,9 @@ def locate(
     else:
         own_nodes = _intersect(own, running) or _intersect(own, nodes)
         matches = own_nodes[:1] or members or users or nodes
+        if not matches:
+            unfinished = [each for each in directories if has_unfinished_setup(NodePaths(each))]
+            matches = _intersect(own, unfinished)[:1] or unfinished
     is_replaceable = need is Need.CONNECTION and profile is None and matches != users
     preferred = running if is_replaceable else _intersect(matches, running)
     if len(preferred) == 1:

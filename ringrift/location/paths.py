@@ -26,7 +26,7 @@ class NodePaths:
         self.identity = data / "identity.json"  # node ID, cluster ID and boot counter
         self.profile = data / "profile"  # the name or path of the most recently used profile
         self.former_profile = data / "former-profile"  # the profile before the last change
-        self.intent = data / "intent"  # names a join or restore that has not finished
+        self.intent = data / "intent"  # names a setup command that has not finished
         self.origin = data / "origin"  # the same marker, after the operation succeeded
         self.log = data / "log"  # the Raft log and snapshots
         self.reserve = data / "reserve"  # space for the Raft log on a full disk

@@ -3,16 +3,16 @@
 import datetime as dt
 import os
 import secrets
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
-from ringrift.base.writing import write_private_file
+from ringrift.base.writing import is_disk_full, remove_abandoned, write_private_file
 from ringrift.connection import format_target_options
 from ringrift.location.accounts import require_owner
-from ringrift.location.contents import holds_standalone_node, is_member
+from ringrift.location.contents import holds_node, holds_standalone_node, is_member
 from ringrift.location.join_addresses import save_join_address
 from ringrift.location.locate import Need, list_other_directories, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
@@ -24,15 +24,18 @@ from ringrift.node.lifecycle.create import (
     has_joined_with_token,
     require_unused,
 )
-from ringrift.node.lifecycle.root_key import record_root_location
+from ringrift.node.lifecycle.recovery import require_identity
+from ringrift.node.lifecycle.root_key import find_root_key, record_root_location
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
+    make_directory,
     read_identity,
     read_profile_name,
     save_profile_name,
 )
 from ringrift.node.runtime.profile import absolute_profile, load_settings
+from ringrift.node.runtime.settings import SettingsError
 from ringrift.ops import Reporter
 from ringrift.ops.cluster_search import parse_place, search_clusters
 from ringrift.ops.enrollment import (
@@ -43,12 +46,15 @@ from ringrift.ops.enrollment import (
     has_joined,
     redeem_token,
     renew_with_token,
+    require_no_unfinished_leave,
     resolve_node_name,
+    suggest_import,
 )
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import await_starting_node, is_supervised, lock_for_setup
 from ringrift.ops.pairing import Pairing, choose_cluster
 from ringrift.ops.startup import explain_setup_errors
+from ringrift.ops.training_plan import describe_training, read_training_settings
 from ringrift.wire.join import JoinReply, Timing
 from ringrift.wire.proxy import parse_proxy
 
@@ -64,25 +70,32 @@ def initialize(
 ) -> dict[str, object]:
     """Create a cluster, and write its root key to `root`. Return the result for `--json`."""
     paths = _choose_directory(profile, data, reporter)
+    require_no_unfinished_leave(paths)
     effective_profile = _resolve_profile(paths, profile)
     load_settings(effective_profile, os.environ)
     node_name = resolve_node_name(effective_profile, name)
-    if has_joined(paths):
-        require_unused(paths)
-    if holds_standalone_node(paths):
-        _require_free_root(root)  # Do not restart the node in vain.
-    with lock_for_setup(paths, reporter):
-        if name is not None and paths.identity.exists() and not has_joined(paths):
-            reporter.warn(
-                f"an existing node keeps its name. To change it, set RINGRIFT_NODE_NAME={name}"
-            )
-        reporter.info(_initialize_cluster(paths, node_name, timing, root))
-        intent.clear(paths)
-        _finish_setup(paths, profile, data, reporter)
-        identity = read_identity(paths)
-    assert identity is not None
-    reporter.info(_format_init_steps(paths, root, format_target_options(profile, data)))
-    return _describe_member(identity, paths) | {"root": str(root)}
+    if has_joined(paths) and intent.pending(paths) == "init":
+        reporter.info(f"Finished the interrupted init in {paths.data}.")
+    else:
+        if has_joined(paths):
+            require_unused(paths)
+        if holds_standalone_node(paths) and find_root_key(paths, root) is None:
+            _require_free_root(root)  # Do not restart the node in vain.
+        with lock_for_setup(paths, reporter):
+            if name is not None and paths.identity.exists() and not has_joined(paths):
+                reporter.warn(
+                    f"an existing node keeps its name. To change it, set RINGRIFT_NODE_NAME={name}"
+                )
+            _save_first_profile(paths, profile)
+            reporter.info(_initialize_cluster(paths, node_name, timing, root))
+    _finish_setup(paths, profile, data, reporter)
+    identity = require_identity(paths)
+    options = format_target_options(profile, data)
+    pipeline = read_training_settings(paths, _resolve_profile(paths, None))
+    reporter.info(describe_training(pipeline, options))
+    reporter.info(_format_init_steps(paths, root, options))
+    intent.clear(paths)  # Last, so that a repeated command still names the root key.
+    return _describe_member(identity, paths) | {"root": str(root), "configs": pipeline.configs}
 
 
 @explain_setup_errors()
@@ -97,6 +110,7 @@ def join(
     """Join a token's cluster unless this machine is a member. Return the result for `--json`."""
     paths = _choose_directory(profile, data, reporter)
     effective_profile = _resolve_profile(paths, profile)
+    _save_first_profile(paths, profile)
     token = begin_join(paths, source)
     place = None
     if at is not None:
@@ -105,6 +119,8 @@ def join(
     siblings = list_other_directories(paths.data) if data is None else []
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
+            if intent.pending(paths) == "join":
+                _finish_interrupted_join(paths, profile, data, reporter)
             intent.clear(paths)
             if place is not None:
                 save_join_address(candidate, place)
@@ -130,22 +146,26 @@ def request_admission(
     """Find a cluster, and join it with an operator's approval. Return the result for `--json`."""
     await_starting_node(profile, data, Need.NODE, reporter)
     paths = NodePaths(locate_usable(profile, data, reporter.warn))
+    require_no_unfinished_leave(paths)
     if not holds_standalone_node(paths) and (member := read_identity(paths)):
+        if intent.pending(paths) == "join":
+            _finish_interrupted_join(paths, profile, data, reporter)
+            return _describe_member(member, paths) | {"role": None, "changed": True}
         raise UserError(
             f"{paths.data} already holds {member.node_id}, a member of cluster "
-            f"{member.incarnation[:8]}. To join another cluster, stop the node and move that "
-            "directory elsewhere, or choose another one with --data"
+            f"{member.incarnation[:8]}. To join again, as after a revocation, first run "
+            "`ringrift leave`, or choose another directory with --data"
         )
     effective_profile = _resolve_profile(paths, profile)
     settings = load_settings(effective_profile, os.environ)
     name = resolve_node_name(effective_profile, name)
     only = None if at is None else parse_place(at, settings, "--at")
     if not holds_standalone_node(paths):
+        _save_first_profile(paths, profile)
         intent.record(paths, "join")
     reporter.note("Searching for clusters.")
     place, info = choose_cluster(search_clusters(settings, only), reporter)
     pairing = Pairing(place, info, parse_proxy(settings.peers.proxy), reporter)
-    discard_unused_key(paths)  # An interrupted attempt may have registered it.
     reply, paths = enroll(paths, pairing.token, name, pairing.send, reporter, place)
     return _finish_join(reply, paths, profile, data, reporter)
 
@@ -165,6 +185,27 @@ def _resolve_profile(paths: NodePaths, profile: str | None) -> str:
     return profile or read_profile_name(paths) or DEFAULT_PROFILE
 
 
+def _save_first_profile(paths: NodePaths, profile: str | None) -> None:
+    """Record a new directory's profile first, for a command that is repeated without options."""
+    if profile not in (None, DEFAULT_PROFILE) and not holds_node(paths):
+        with suppress(SettingsError):  # The caller reports it.
+            load_settings(profile, os.environ)
+            make_directory(paths)
+            save_profile_name(paths, profile)
+
+
+def _finish_interrupted_join(
+    paths: NodePaths, profile: str | None, data: Path | None, reporter: Reporter
+) -> None:
+    """Perform the steps that follow the storing of a membership, here or beside this node."""
+    discard_unused_key(paths)
+    if has_joined(paths):
+        _finish_setup(paths, profile, data, reporter)
+        intent.complete(paths)
+        reporter.info(f"Finished the interrupted join in {paths.data}.")
+        suggest_import(paths, reporter)
+
+
 def _finish_join(
     reply: JoinReply, paths: NodePaths, profile: str | None, data: Path | None, reporter: Reporter
 ) -> dict[str, object]:
@@ -181,18 +222,31 @@ def _describe_member(identity: Identity, paths: NodePaths) -> dict[str, object]:
 def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
     now = dt.datetime.now(dt.UTC)
-    keep_root = partial(_write_root_key, paths, root)
+    saved = find_root_key(paths, root)  # by an interrupted attempt
+
+    def keep_root(pem: bytes) -> None:
+        if saved is None:
+            _write_root_key(paths, root, pem)
+        else:
+            intent.record(paths, "init")
+
     if finish_conversion(paths, int(now.timestamp() * 1000)):
         return f"Finished the interrupted init in {paths.data}."
     identity = read_identity(paths)
     if identity is None or has_joined(paths):
         require_unused(paths)
         identity = create_cluster(
-            paths, name, timing, lambda count: secrets.token_hex(count)[:count], now, keep_root
+            paths,
+            name,
+            timing,
+            lambda count: secrets.token_hex(count)[:count],
+            now,
+            keep_root,
+            saved,
         )
         summary = f"{identity.node_id} created cluster {identity.incarnation[:8]} in {paths.data}."
     else:
-        convert_standalone(paths, identity, timing, now, keep_root)
+        convert_standalone(paths, identity, timing, now, keep_root, saved)
         summary = (
             f"{identity.node_id} in {paths.data} is now the first voter of a cluster that other "
             "machines can join. It keeps its games, models and ratings."
@@ -207,10 +261,14 @@ def _require_free_root(path: Path) -> None:
 
 def _write_root_key(paths: NodePaths, path: Path, pem: bytes) -> None:
     _require_free_root(path)
+    intent.record(paths, "init")
     record_root_location(paths, path, pem)
     try:
+        remove_abandoned(path.parent)
         write_private_file(path, pem)
     except OSError as error:
+        if not is_disk_full(error):  # Nothing has changed, so a node may start here.
+            intent.clear(paths)
         problem = f"The root key cannot be written to {path} ({error.strerror})"
         raise UserError(f"{problem}; choose another file with --root") from error
 

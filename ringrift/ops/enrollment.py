@@ -3,7 +3,6 @@
 import os
 import random
 import shlex
-import shutil
 import socket
 import time
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.client import (
     ClientError,
     CredentialsError,
@@ -28,8 +28,18 @@ from ringrift.client.renewal import replace_if_expired
 from ringrift.connection import Warn
 from ringrift.location.contents import holds_standalone_node
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
-from ringrift.node.lifecycle.restore_target import archive_node_files, is_archive_interrupted
+from ringrift.node.lifecycle.create import (
+    build_join_request,
+    complete_join,
+    discard_unused_key,
+    prepare_to_join,
+)
+from ringrift.node.lifecycle.restore_target import (
+    archive_node_files,
+    find_standalone_archive,
+    format_import_command,
+    is_archive_interrupted,
+)
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
     Identity,
@@ -54,6 +64,8 @@ MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 30.0
 
 USER_ROLES = ("operator", "viewer")
+UNUSABLE_KEY_CODES = ("key_in_use", "member_exists", "token_role_mismatch")
+"""The refusals of a key whose member was revoked, or has a role that the token does not grant."""
 
 T = TypeVar("T")
 SendJoin = Callable[[JoinRequest], JoinReply]
@@ -71,9 +83,16 @@ def begin_join(paths: NodePaths, source: TokenSource) -> Token:
         PathError: The pending join cannot be recorded.
         TokenFormatError: The token is missing or invalid.
     """
+    require_no_unfinished_leave(paths)
     if not has_joined(paths):
         intent.record(paths, "join")
     return source.read()
+
+
+def require_no_unfinished_leave(paths: NodePaths) -> None:
+    """Raise `PathError` if the directory holds parts of two nodes, which only `leave` can sort."""
+    if intent.pending(paths) == "leave":
+        raise PathError(f"The leave in {paths.data} did not finish. Run `ringrift leave` again")
 
 
 def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> Identity | None:
@@ -93,7 +112,7 @@ def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> 
         raise PathError(
             f"{paths.data} already holds {identity.node_id}, a member of cluster "
             f"{identity.incarnation[:8]}, but the token is for cluster {token.incarnation[:8]}. "
-            f"Join in another directory, for example with `--data {elsewhere}`"
+            f"Run `ringrift leave` first, or use another directory, as in `--data {elsewhere}`"
         )
     if identity.incarnation != token.incarnation:
         reporter.warn(
@@ -121,23 +140,43 @@ def enroll(
     if not holds_standalone_node(paths):
         with lock_data_directory(paths):
             if is_archive_interrupted(paths):
-                _archive_standalone(paths, reporter)
+                archive_node_files(paths, set(), keep_key=True)
             prepare_to_join(paths)
-            reply = send(build_join_request(paths, token, name))
+            reply = _request_membership(paths, token, name, send)
             _store_membership(paths, token, reply, at)
-        return reply, paths
-    if not is_supervised(paths):
-        require_stopped(paths)  # Fail before the token is used.
-    reply = send(build_join_request(paths, token, name))
-    if reply.role in USER_ROLES:
-        paths = _move_key_to_new_directory(paths, reply)
-        _store_membership(paths, token, reply, at)
-        return reply, paths
-    with lock_for_setup(paths, reporter):
-        intent.record(paths, "join")
-        _archive_standalone(paths, reporter)
-        _store_membership(paths, token, reply, at)
+    else:
+        if not is_supervised(paths):
+            require_stopped(paths)  # Fail before the token is used.
+        reply = _request_membership(paths, token, name, send)
+        if reply.role in USER_ROLES:
+            return reply, _store_beside_node(paths, token, reply, at)
+        with lock_for_setup(paths, reporter):
+            intent.record(paths, "join")
+            archive_node_files(paths, set(), keep_key=True)
+            _store_membership(paths, token, reply, at)
+    suggest_import(paths, reporter)
     return reply, paths
+
+
+def _request_membership(paths: NodePaths, token: Token, name: str, send: SendJoin) -> JoinReply:
+    """Join with the key of an interrupted attempt, which the cluster may already have admitted."""
+    try:
+        return send(build_join_request(paths, token, name))
+    except UserError as error:
+        cause = error.__cause__
+        if not (isinstance(cause, RefusedError) and cause.code in UNUSABLE_KEY_CODES):
+            raise
+    discard_unused_key(paths)
+    return send(build_join_request(paths, token, name))
+
+
+def suggest_import(paths: NodePaths, reporter: Reporter) -> None:
+    """Report how to import the games and models of the standalone node that a join replaced."""
+    if command := format_import_command(paths, find_standalone_archive(paths)):
+        reporter.info(
+            f"The standalone node's games and models are kept. To add them to the cluster, run: "
+            f"{command}"
+        )
 
 
 def require_stopped(paths: NodePaths) -> None:
@@ -147,27 +186,23 @@ def require_stopped(paths: NodePaths) -> None:
 
 
 def _store_membership(paths: NodePaths, token: Token, reply: JoinReply, at: Place | None) -> None:
-    complete_join(paths, token, reply, at)
     if reply.role in USER_ROLES:
         save_join_urls(paths.data, token, reply)
+    complete_join(paths, token, reply, at)
     intent.complete(paths)
 
 
-def _archive_standalone(paths: NodePaths, reporter: Reporter) -> None:
-    archive = archive_node_files(paths, set(), keep_key=True)
-    if archive is not None and (files := paths.blobs / archive.name).exists():
-        command = shlex.join(["ringrift", "import", str(files), "--data", str(paths.data)])
-        reporter.info(
-            f"The standalone node's games and models are kept. To add them to the cluster, run: "
-            f"{command}"
-        )
-
-
-def _move_key_to_new_directory(paths: NodePaths, reply: JoinReply) -> NodePaths:
-    """Give an operator's or viewer's key a directory beside the standalone node."""
+def _store_beside_node(
+    paths: NodePaths, token: Token, reply: JoinReply, at: Place | None
+) -> NodePaths:
+    """Give an operator's or viewer's credentials a directory beside the standalone node."""
     own = NodePaths(paths.data.with_name(sanitize_name(f"{reply.role}-{reply.node[-6:]}")))
     make_directory(own)
-    shutil.move(paths.tls, own.tls)
+    create_directory(own.tls, 0o700)
+    # The key is copied, because a repeated join needs it where it was.
+    write_private_file(own.tls / credentials.KEY, (paths.tls / credentials.KEY).read_bytes())
+    _store_membership(own, token, reply, at)
+    discard_unused_key(paths)
     intent.clear(paths)
     return own
 

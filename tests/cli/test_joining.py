@@ -22,9 +22,8 @@ import pytest
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.location.join_addresses import load_join_addresses
-from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import intent, restore_target
-from ringrift.node.net import credentials
+from ringrift.node.lifecycle.root_key import record_root_location
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -35,34 +34,10 @@ from ringrift.node.runtime.directory import (
 from ringrift.ops import enrollment
 from ringrift.ops.join_token import TokenSource
 from ringrift.wire import certificates
-from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
+from ringrift.wire.join import TOKEN_VARIABLE, Place
 from tests.support.cli import ringrift
+from tests.support.fake_cluster import VOTER, FakeCluster
 from tests.support.paths import ROOT
-
-VOTER = Place("127.0.0.1", 8775)
-
-
-class FakeCluster:
-    """Raises the queued `failures`, then issues real certificates."""
-
-    def __init__(self) -> None:
-        now = dt.datetime.now(dt.UTC)
-        own, _ = credentials.create_cluster_credentials("first", now)
-        self.signing = credentials.CertificateIssuer("first", lambda: own, lambda: now, ClockSkew())
-        self.token = Token(
-            "ab" * 16, (VOTER,), certificates.encode_certificates(own.root).decode(), bytes(32)
-        )
-        self.text = write_token(self.token)
-        self.role, self.failures, self.requests = "node", [], 0
-
-    def admit(self, token, request, proxy) -> JoinReply:
-        self.requests += 1
-        if self.failures:
-            raise self.failures.pop(0)
-        chain = self.signing.issue_chain(
-            "new", credentials.read_csr_key(request.request), self.role
-        )
-        return JoinReply("new", self.role, token.incarnation, "lan", chain, {"first": (VOTER,)})
 
 
 @pytest.fixture(autouse=True)
@@ -297,3 +272,21 @@ def test_join_explains_why_it_waits_for_standard_input(cluster, monkeypatch):
 
     monkeypatch.setattr(TokenSource, "read", read)
     assert ringrift("join").returncode == 0
+
+
+@pytest.mark.parametrize(("profile", "count"), [("laptop", 1), ("cpu", 12)])
+def test_init_states_what_will_be_trained(root, profile, count):
+    done = ringrift("init", "--profile", profile, "--json")
+    assert len(json.loads(done.stdout)["configs"]) == count
+    assert ("pipeline.configs=all" in done.stderr) == (count == 1)
+
+
+def test_init_keeps_a_root_key_that_it_did_not_write(root, tmp_path):
+    ringrift("init", "--data", root / "first")
+    key = Path("ringrift-root.pem").read_bytes()
+    second = NodePaths(root / "second")
+    other = certificates.create_root(dt.datetime.now(dt.UTC))
+    pem = certificates.encode_certificates(other.certificate) + certificates.encode_key(other.key)
+    record_root_location(second, Path("ringrift-root.pem"), pem)  # It was killed after this step.
+    assert ringrift("init", "--data", second.data).returncode == 2
+    assert Path("ringrift-root.pem").read_bytes() == key

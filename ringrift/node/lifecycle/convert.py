@@ -39,10 +39,12 @@ def convert_standalone(
     timing: Timing,
     now: dt.datetime,
     keep_root: Callable[[bytes], None],
+    root: certificates.Authority | None = None,
 ) -> None:
     """Give a standalone node credentials, after passing the new root key to `keep_root`.
 
-    Raises `PathError`, `LogCorruptError` or `RecoveryError` if the directory is damaged.
+    `root` is the key that an interrupted attempt saved. Raises `PathError`, `LogCorruptError` or
+    `RecoveryError` if the directory is damaged.
     """
     finish_cluster_switch(paths)
     if check_standalone(paths, restarted=False):
@@ -53,7 +55,7 @@ def convert_standalone(
     if not inspect_log(paths).state.members.is_open:
         raise build_missing_credentials_error(paths)
     now_ms = int(now.timestamp() * 1000)
-    own, root = credentials.create_cluster_credentials(identity.node_id, now)
+    own, root = credentials.create_cluster_credentials(identity.node_id, now, root)
     identity = replace(identity, timing=timing, boot=identity.boot + 1)
     _build_admission_entries(paths, identity, own, now_ms)  # validate before changing the node
     keep_root(

@@ -25,7 +25,8 @@ def require_unused(paths: NodePaths) -> None:
     """Raise `PathError` if the directory contains a member's identity or history database."""
     if paths.identity.exists():
         raise PathError(
-            f"{paths.data} already belongs to a cluster. Choose another directory with --data."
+            f"{paths.data} already belongs to a cluster. Run `ringrift leave` first, or choose "
+            "another directory with --data."
         )
     if paths.history.exists():
         raise _build_missing_identity_error(paths)
@@ -70,19 +71,20 @@ def create_cluster(
     hex_digits: Callable[[int], str],
     now: dt.datetime,
     keep_root: Callable[[bytes], None],
+    root: certificates.Authority | None = None,
 ) -> Identity:
     """Create a cluster with this node as its first voter, and return the node's identity.
 
     `keep_root` must save the root certificate and key (PEM), because the node does not store the
-    key. If it raises, no node is created. Raises `PathError` or `LogCorruptError` if the directory
-    was used before.
+    key. If it raises, no node is created. `root` is the key that an interrupted attempt saved.
+    Raises `PathError` or `LogCorruptError` if the directory was used before.
     """
     disk = RealDisk(paths.log)
     ids = _read_interrupted_ids(paths, disk)
     if ids is None:
         ids = f"{name}-{hex_digits(6)}", hex_digits(32)
     identity = Identity(*ids, boot=0, timing=timing)
-    credentials, root = own.create_cluster_credentials(identity.node_id, now)
+    credentials, root = own.create_cluster_credentials(identity.node_id, now, root)
     keep_root(
         certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
     )
@@ -105,8 +107,9 @@ def _read_interrupted_ids(paths: NodePaths, disk: RealDisk) -> tuple[str, str] |
 
 
 def discard_unused_key(paths: NodePaths) -> None:
-    """Delete the key of an earlier attempt to join, unless it has a certificate."""
-    if not (paths.tls / own.CHAIN).exists():
+    """Delete the key of an earlier attempt to join, unless it belongs to a complete member."""
+    if not (paths.identity.exists() and (paths.tls / own.CHAIN).exists()):
+        (paths.tls / own.CHAIN).unlink(missing_ok=True)
         (paths.tls / own.KEY).unlink(missing_ok=True)
 
 

@@ -1,29 +1,31 @@
-"""Record that a join or restore was attempted, so that its failure cannot lead to a new cluster.
+"""Record that a setup command was started, so that its failure cannot lead to a new cluster.
 
 Call `record` before validating any input and `complete` after writing the identity. The marker
-only prevents cluster creation; an existing node starts regardless.
+prevents cluster creation, and lets the repeated command find its directory. An existing node starts
+regardless.
 """
 
 import os
 import shlex
 from pathlib import Path
-from typing import Literal
+from typing import Literal, get_args
 
 from ringrift.base.writing import fsync_path
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
 
-Operation = Literal["join", "restore"]
+Operation = Literal["init", "join", "leave", "restore"]
 
 
 def record(paths: NodePaths, operation: Operation) -> None:
-    """Durably record that a join or restore has started, creating the directory if needed.
+    """Durably record that an operation has started, creating the directory if needed.
 
     Raises `PathError` if the marker file cannot be written.
     """
     make_directory(paths)
     try:
         # Written in place: on a full disk, an empty marker still prevents cluster creation.
-        paths.intent.write_text(f"{operation}\n")
+        if not paths.intent.exists() or pending(paths) != operation:
+            paths.intent.write_text(f"{operation}\n")
         fsync_path(paths.intent)
         fsync_path(paths.data)
     except OSError as error:
@@ -41,7 +43,7 @@ def complete(paths: NodePaths) -> None:
 
 
 def clear(paths: NodePaths) -> None:
-    """Delete the marker file of an unfinished join or restore."""
+    """Delete the marker file of an unfinished operation."""
     paths.intent.unlink(missing_ok=True)
 
 
@@ -56,15 +58,15 @@ def pending(paths: NodePaths) -> str | None:
         return "join"
     except OSError:
         operation = ""
-    return operation if operation in ("join", "restore") else "join or restore"
+    return operation if operation in get_args(Operation) else "join or restore"
 
 
 def require_none_pending(paths: NodePaths) -> None:
-    """Raise `PathError`, with the fix, if a join or restore is unfinished in this directory."""
+    """Raise `PathError`, with the fix, if an operation is unfinished in this directory."""
     if operation := pending(paths):
         remove = shlex.join(["rm", *map(str, _find_marker_files(paths))])
         raise PathError(
-            f"Not creating a new cluster: a {operation} in {paths.data} did not finish. Run the "
+            f"Not creating a new cluster: the {operation} in {paths.data} did not finish. Run the "
             f"{operation} again, or abandon it with `{remove}`"
         )
 

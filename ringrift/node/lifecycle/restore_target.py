@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 from collections.abc import Sequence
 from itertools import count, takewhile
 from pathlib import Path
@@ -10,6 +11,7 @@ import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, fsync_path
+from ringrift.location.contents import holds_standalone_node
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
@@ -111,10 +113,28 @@ def is_archive_interrupted(paths: NodePaths) -> bool:
     return is_partial and paths.log.exists() and not paths.identity.exists()
 
 
+def list_archives(paths: NodePaths) -> list[Path]:
+    """Return the archive directories, oldest first."""
+    folders = (paths.data / f"{REPLACED_PREFIX}{number}" for number in count(1))
+    return list(takewhile(Path.exists, folders))
+
+
+def find_standalone_archive(paths: NodePaths) -> Path | None:
+    """Return the newest archive of a standalone node, if any."""
+    newest_first = reversed(list_archives(paths))
+    return next((each for each in newest_first if holds_standalone_node(NodePaths(each))), None)
+
+
+def format_import_command(paths: NodePaths, archive: Path | None) -> str | None:
+    """Return the command that imports an archive's games and models, or None if it has none."""
+    if archive is None or not (files := paths.blobs / archive.name).exists():
+        return None
+    return shlex.join(["ringrift", "import", str(files), "--data", str(paths.data)])
+
+
 def _choose_archive_directory(paths: NodePaths, files: Sequence[Path]) -> Path:
     """Return the directory of an interrupted move, or else an unused name."""
-    folders = (paths.data / f"{REPLACED_PREFIX}{number}" for number in count(1))
-    used = list(takewhile(Path.exists, folders))
+    used = list_archives(paths)
     if used and paths.identity not in files:
         taken = {entry.name for entry in used[-1].iterdir()}
         if paths.log.name not in taken and taken.isdisjoint(path.name for path in files):

@@ -145,6 +145,8 @@ def write(directory: Path, credentials: Credentials) -> None:
     write_private_file(directory / ROOT, certificates.encode_certificates(credentials.root))
     if credentials.signer is not None:
         write_signer(directory, credentials.signer)
+    else:  # An interrupted `init` may have left another cluster's.
+        (directory / SIGNER).unlink(missing_ok=True)
     # Write the chain last, because its presence marks the directory as complete.
     write_private_file(directory / CHAIN, certificates.encode_certificates(*credentials.chain))
 

@@ -1,7 +1,8 @@
 """Admit new members and renew certificates on the peer port.
 
 `POST /join` needs no client certificate. One Raft command consumes the token and admits the key. A
-retry with the same key receives another certificate.
+retry with the same key receives another certificate. If that token has expired, a new one completes
+the join as the same member.
 
 `POST /renew` identifies the member by its client certificate and signs only that member's key.
 """
@@ -27,8 +28,9 @@ from ringrift.node.net.access import (
 )
 from ringrift.node.net.credentials import CertificateIssuer, read_csr_key
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.state.commands import AdmitMember, Command
-from ringrift.node.state.results import Refused
+from ringrift.node.state.commands import AdmitMember, Command, ExpireToken
+from ringrift.node.state.members import NODE_ROLES, Member
+from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
@@ -69,24 +71,55 @@ class JoinHandler:
         self._require_signer()
         key = read_csr_key(request.request)
         fingerprint = certificates.fingerprint(key)
-        member = f"{request.name}-{fingerprint[:6]}"
+        admitted = self.find_unstarted_member(fingerprint)
+        member = f"{request.name}-{fingerprint[:6]}" if admitted is None else admitted.id
         token_hash = hash_secret(request.secret)
         me = self.issuer.node
         command = AdmitMember(
             by=me, token=token_hash, member=member, name=request.name, key=fingerprint
         )
+        token = self.state().tokens.rows.get(token_hash)
+        result = None
         try:
-            result = await self.check_token(command) or (await self.propose(command)).result
+            if admitted is not None and token is not None and token.used is None:
+                await self.redeem_token(admitted, token_hash)
+            else:
+                result = await self.check_token(command) or (await self.propose(command)).result
         except ReplicaError as error:
             raise RequestError(503, f"the cluster cannot commit the admission: {error}") from error
         if isinstance(result, Refused):
             log.warning("join rejected", name=request.name, reason=result.reason)
-            raise RequestError(403, result.reason)
+            raise RequestError(403, result.reason, result.code)
         state = self.state()
         role, timing = state.members.rows[member].role, state.parameters.current.timing
         chain = self.issuer.issue_chain(member, key, role)
         log.info("member admitted", member=member, role=role)
         return JoinReply(member, role, self.cluster_id, timing, chain, voter_addresses(state))
+
+    def find_unstarted_member(self, key: str) -> Member | None:
+        """Return the member with this key if it never started, as after an interrupted join."""
+        rows = (row for row in self.state().members.rows.values() if row.key == key)
+        return next((row for row in rows if row.boot_record is None and row.revoked is None), None)
+
+    async def redeem_token(self, row: Member, digest: str) -> None:
+        """Commit an existing member's use of a token. Raises `RequestError` or `ReplicaError`."""
+        assert row.key is not None
+        me = self.issuer.node
+        admit = AdmitMember(by=me, token=digest, member=row.id, name=row.name, key=row.key)
+        if (refused := await self.check_token(admit)) is not None:
+            raise RequestError(403, refused.reason)
+        if (token := self.state().tokens.rows.get(digest)) is None:
+            raise RequestError(503, f"{me} has not received this token; try again shortly")
+        if token.role != row.role and not (token.role in NODE_ROLES and row.role in NODE_ROLES):
+            message = f"{row.id} needs a token with --role {row.role}, not {token.role}."
+            raise RequestError(403, message, "token_role_mismatch")
+        # The state records only a new member as a token's user, so remove a single-use token.
+        command = admit if token.reusable else ExpireToken(by=me, token=digest)
+        result = (await self.propose(command)).result
+        if isinstance(result, Refused):
+            raise RequestError(403, result.reason)
+        if result == Done.of("token_absent", token=digest[:12]):
+            raise RequestError(403, "The token has already been used.")
 
     def has_usable_token(self, request: JoinRequest) -> bool:
         """Return whether the local state has the request's token, and it is not used up."""

@@ -66,7 +66,8 @@ class PairingHandler:
             raise RequestError(403, refusal, "join_requests_refused")
         self._queue.reserve(request.commitment, address)
         key = certificates.fingerprint(read_csr_key(request.request))
-        if any(row.key == key for row in self._joining.state().members.rows.values()):
+        is_known = any(row.key == key for row in self._joining.state().members.rows.values())
+        if is_known and self._joining.find_unstarted_member(key) is None:
             raise RequestError(403, "This key belongs to a current or revoked member", "key_in_use")
         join = JoinRequest(secrets.token_hex(32), request.request, request.name)
         pending = PendingJoin(join, key, address, voter_nonce=secrets.token_hex(32))

@@ -26,9 +26,7 @@ from ringrift.node.net.access import (
 from ringrift.node.net.credentials import TOKEN_REQUIRED, read_csr_key
 from ringrift.node.net.joining import JoinHandler, voter_addresses
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.state.commands import AdmitMember, ExpireToken
-from ringrift.node.state.members import NODE_ROLES, Member
-from ringrift.node.state.results import Done, Refused
+from ringrift.node.state.members import Member
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder
@@ -67,7 +65,9 @@ class ReissueHandler:
         else:
             issuer.require_signer()  # Otherwise the token would be used up in vain.
             try:
-                await self._redeem_token(subject, hash_secret(request.secret))
+                await self.joining.redeem_token(
+                    self._require_member(subject), hash_secret(request.secret)
+                )
             except ReplicaError as error:
                 raise RequestError(503, f"the cluster cannot check the token: {error}") from error
             # The commit has brought the state up to date, including any revocation.
@@ -105,30 +105,6 @@ class ReissueHandler:
         if (rejection := check_membership(state, subject)) is not None:
             raise RequestError(403, rejection)
         return state.members.rows[subject.node]
-
-    async def _redeem_token(self, subject: Subject, digest: str) -> None:
-        """Commit the use of a token. Raises `RequestError` or `ReplicaError`."""
-        joining = self.joining
-        me = joining.issuer.node
-        row = self._require_member(subject)
-        admit = AdmitMember(
-            by=me, token=digest, member=row.id, name=row.name, key=subject.fingerprint
-        )
-        if (refused := await joining.check_token(admit)) is not None:
-            raise RequestError(403, refused.reason)
-        if (token := joining.state().tokens.rows.get(digest)) is None:
-            raise RequestError(503, f"{me} has not received this token; try again shortly")
-        if token.role != row.role and not (token.role in NODE_ROLES and row.role in NODE_ROLES):
-            raise RequestError(
-                403, f"{row.id} needs a token with --role {row.role}, not {token.role}."
-            )
-        # The state records only a new member as a token's user, so remove a single-use token.
-        command = admit if token.reusable else ExpireToken(by=me, token=digest)
-        result = (await joining.propose(command)).result
-        if isinstance(result, Refused):
-            raise RequestError(403, result.reason)
-        if result == Done.of("token_absent", token=digest[:12]):
-            raise RequestError(403, "The token has already been used.")
 
 
 def build_reissue_route(handler: ReissueHandler) -> ApiRoute:

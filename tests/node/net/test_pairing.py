@@ -306,3 +306,27 @@ async def test_second_request_of_a_machine_replaces_the_first(server):
         server.pairing.open(request, address)
         await server.pairing.poll(p.PairPoll(nonce, "reveal"))
     assert [view.address for view in server.pairing.list_views()] == ["10.0.0.3", "10.0.0.2"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_revoked", [False, True])
+async def test_new_token_finishes_an_interrupted_join(server, tmp_path, is_revoked):
+    root = server.pairing.describe_cluster().root
+    members = []
+    for _ in range(2):
+        token = Token("ab" * 16, (Place("127.0.0.1", server.port),), root, await server.token())
+        options = ("--name", "new", "--data", tmp_path / "new", "--json")
+        done = await trio.to_thread.run_sync(ringrift, "join", write_token(token), *options)
+        members.append(msgspec.json.decode(done.stdout)["member"])
+        (tmp_path / "new/identity.json").unlink()
+        if is_revoked:
+            await server.propose(c.RevokeMember(member=members[-1], by=server.voter.node_id))
+    assert (members[0] == members[1]) == (not is_revoked)
+    assert all(row.used for row in server.voter.state.tokens.rows.values())
+
+
+async def test_key_of_a_member_that_has_started_is_refused(server):
+    member = await server.admit("old", "node")
+    with pytest.raises(RequestError) as raised:
+        server.pairing.open(build_request(member.key)[0], "10.0.0.2")
+    assert raised.value.code == "key_in_use"
