@@ -16,11 +16,13 @@ from msgspec.structs import replace
 from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
+from ringrift.location.join_addresses import save_join_address
 from ringrift.node.runtime import hardware
 from ringrift.node.worker import answer_check, gpu_diagnosis
 from ringrift.wire import certificates, views
 from ringrift.wire.check import StageResult
 from ringrift.wire.job import CheckWorkload, SelfplayJob
+from ringrift.wire.join import Place
 from ringrift.wire.problems.kinds import KINDS
 from tests.support.doctor_site import (
     DAY_S,
@@ -33,6 +35,7 @@ from tests.support.doctor_site import (
     list_flagged,
     open_site,
 )
+from tests.support.node.net.peer_server import reserve_closed_port
 from tests.support.processes import open_process
 
 Breakage = Callable[[Site], object]
@@ -383,6 +386,21 @@ def stopped_node_reaches_no_voter(site: Site) -> None:
     site.stop_node()
     for server in site.peers.values():
         server.stop()
+
+
+@fault("voters", "warning", "0 of 2 other voters, at the saved addresses")
+def node_without_the_cluster_state_reaches_no_voter(site: Site) -> None:
+    site.update(members=())
+    for server in site.peers.values():
+        server.stop()
+
+
+@fault("voters", "warning", "1 of 2 other voters")
+def only_the_address_of_the_join_works(site: Site) -> None:
+    save_join_address(site.paths, Place(*site.peers["bellows"].server_address))
+    closed = site.stack.enter_context(reserve_closed_port())
+    for name in site.peers:
+        site.update_member(name, addresses=(f"127.0.0.1:{closed}",))
 
 
 @fault("voters", "failed", "seeds.json")
