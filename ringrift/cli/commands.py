@@ -36,6 +36,7 @@ COMMAND_GROUPS: Final = {
         Command("token", "tokens:app", "Create, list and revoke join tokens."),
         Command("join", "join:join", "Join a cluster as a node, operator or viewer."),
         Command("admit", "admit:admit", "Admit a machine that asks to join, or list the requests."),
+        Command("leave", "leave:leave", "Remove this machine from its cluster, or undo `init`."),
         Command("node", "node:node", "Run a node in the foreground, without the dashboard."),
         Command("stop", "stop:stop", "Stop the node on this machine."),
         Command(

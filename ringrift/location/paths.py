@@ -8,6 +8,8 @@ from ringrift.base.paths import absolute_path, find_data_directory
 
 DEFAULT_PROFILE = "laptop"
 FORMAT_HOLD_FILE = "format-hold"
+REPLACED_PREFIX = "replaced-"
+"""The prefix of the directories that hold an archived node's files."""
 MAX_SOCKET_PATH = 107
 """The maximum length of an AF_UNIX path on Linux in bytes, excluding the final NUL (unix(7))."""
 
@@ -36,6 +38,7 @@ class NodePaths:
         self.token_hash = data / "token.sha256"  # identifies the token that this member joined with
         self.seeds = data / "seeds.json"  # voter addresses to use until the state is available
         self.join_addresses = data / "join-addresses.json"  # where `join` reached the cluster
+        self.remote = data / "remote.json"  # the addresses that an operator or viewer connects to
         self.format_hold = data / FORMAT_HOLD_FILE  # keeps the state format while it exists
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log

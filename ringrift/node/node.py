@@ -23,6 +23,7 @@ from ringrift.node.services.exports import ExportService
 from ringrift.node.services.games import GameService
 from ringrift.node.services.host import HostService
 from ringrift.node.services.leader import ControllerService
+from ringrift.node.services.leaving import build_leave_service
 from ringrift.node.services.listeners import ListenerService
 from ringrift.node.services.logs import LogService
 from ringrift.node.services.membership import MembershipService, RoleService
@@ -103,6 +104,7 @@ class Node:
             panels,
             work,
             replication,
+            None if peers is None else build_leave_service(node, replication),
             EvidenceWriter(node) if can_lead and not node.options.embedded else None,
             Endorser(node, node.peers) if can_lead and node.peers is not None else None,
             builtin_models if can_lead else None,

@@ -21,6 +21,9 @@ from ringrift.wire.raft import NodeId, Number
 PREFIX = "rr1."
 REJOIN_PREFIX = "rrf1."
 TOKEN_VARIABLE = "RINGRIFT_JOIN_TOKEN"
+LEAVE_PATH = "/leave"
+MEMBER_REVOKED = "member_revoked"
+"""The error code of any request by a revoked member."""
 MAX_CHARS = 8_192
 MAX_JOIN_BYTES = 16 * 1024
 MAX_TOKEN_ADDRESSES = 16
@@ -198,6 +201,16 @@ class SignerReply(msgspec.Struct, frozen=True):
     """
 
     certificate: Pem
+
+
+class LeaveReply(msgspec.Struct, frozen=True):
+    """The response of `POST /leave`.
+
+    Attributes:
+        step: What the cluster is doing to remove the member.
+    """
+
+    step: Annotated[str, msgspec.Meta(max_length=200)]
 
 
 def hash_secret(secret: str) -> str:

@@ -105,6 +105,7 @@ ACCESS = {
     "POST /pair": ROLES,
     "POST /pair/poll": ROLES,
     "POST /renew": PEERS,
+    "POST /leave": PEERS,
     "POST /signer": {"voter"},
     "GET /contact": PEERS,
     "GET /blobs/{sha256:path}": NODES,

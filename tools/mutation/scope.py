@@ -13,6 +13,7 @@ MODULES: Final = (
     "node/net/credentials.py",
     "node/net/join_queue.py",
     "node/net/joining.py",
+    "node/net/leaving.py",
     "node/net/pairing.py",
     "node/net/reissue.py",
     "node/net/signers.py",

@@ -5,7 +5,9 @@ missing identity, Raft log or certificate indicates data loss, which a new clust
 """
 
 import os
+from pathlib import Path
 
+from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.lifecycle import intent
 from ringrift.node.raft import storage
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
@@ -68,9 +70,17 @@ def build_missing_credentials_error(paths: NodePaths) -> PathError:
 
 def list_node_data(paths: NodePaths) -> list[str]:
     """List the files and directories that hold a node's Raft log, games, models or history."""
-    stores = (paths.log, paths.blobs)
-    names = [store.name for store in stores if any(files for _, _, files in os.walk(store))]
+    names = [store.name for store in (paths.log, paths.blobs) if _holds_files(store)]
     return [*names, paths.history.name] if os.path.lexists(paths.history) else names
+
+
+def _holds_files(store: Path) -> bool:
+    """Return whether a directory holds files, other than those of an archived node."""
+    for _, directories, files in os.walk(store):
+        if files:
+            return True
+        directories[:] = [name for name in directories if not name.startswith(REPLACED_PREFIX)]
+    return False
 
 
 def list_membership_files(paths: NodePaths) -> list[str]:

@@ -221,7 +221,7 @@ class RecoverySource:
     each repair to `repairs`.
     """
 
-    operation: Literal["operator recover", "operator snapshot restore"]
+    operation: Literal["operator recover", "operator snapshot restore", "leave"]
     old: str
     state: ClusterState
     term: int

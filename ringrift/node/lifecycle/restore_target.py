@@ -1,9 +1,10 @@
-"""Check and prepare the data directory for a restore or a join. Nothing here deletes data."""
+"""Prepare the data directory for a restore, a join or a leave. Nothing here deletes data."""
 
 import os
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import count, takewhile
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import msgspec
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, fsync_path
 from ringrift.location.contents import holds_standalone_node
+from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
@@ -20,7 +22,7 @@ from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"
-REPLACED_PREFIX = "replaced-"
+_SHARDS = "[0-9a-f][0-9a-f]"
 _STAGED_LOG = re.compile(r"log\.(draft|[0-9a-f]{32})")
 _HARMLESS = re.compile(
     rf"\..*|lost\+found|{REPLACED_PREFIX}\d+|(node|sentinel|up|stranded)\..*"
@@ -93,7 +95,6 @@ def archive_node_files(
     if not files:
         return None
     folder = _choose_archive_directory(paths, files)
-    create_directory(folder, 0o700)
     *first, last = files
     for path in first:
         path.rename(folder / path.name)
@@ -103,6 +104,35 @@ def archive_node_files(
     last.rename(folder / last.name)  # moved last, so that an interrupted run is repeated
     fsync_path(folder)
     fsync_path(paths.data)
+    return folder
+
+
+def unarchive_node_files(paths: NodePaths, folder: Path) -> None:
+    """Undo `archive_node_files`. The empty directory stays, because archives are numbered."""
+    stored = paths.blobs / folder.name
+    for shard in sorted(stored.glob(_SHARDS)):
+        create_directory(paths.blobs / shard.name)
+        for blob in list(shard.iterdir()):
+            blob.replace(paths.blobs / shard.name / blob.name)
+        fsync_path(paths.blobs / shard.name)
+        shard.rmdir()
+    with suppress(OSError):  # It may hold a user's files.
+        stored.rmdir()
+    identity = NodePaths(folder).identity
+    for path in set(folder.iterdir()) - {identity}:
+        path.rename(paths.data / path.name)
+    fsync_path(paths.data)
+    identity.rename(paths.identity)  # moved last, so that an interrupted run is repeated
+    fsync_path(paths.data)
+
+
+def create_archive(paths: NodePaths) -> Path:
+    """Return an empty archive directory, which an interrupted run may have created."""
+    used = list_archives(paths)
+    if used and not any(used[-1].iterdir()):
+        return used[-1]
+    folder = paths.data / f"{REPLACED_PREFIX}{len(used) + 1}"
+    create_directory(folder, 0o700)
     return folder
 
 
@@ -133,17 +163,17 @@ def format_import_command(paths: NodePaths, archive: Path | None) -> str | None:
 
 
 def _choose_archive_directory(paths: NodePaths, files: Sequence[Path]) -> Path:
-    """Return the directory of an interrupted move, or else an unused name."""
+    """Return the directory of an interrupted move, or else a new one."""
     used = list_archives(paths)
     if used and paths.identity not in files:
         taken = {entry.name for entry in used[-1].iterdir()}
         if paths.log.name not in taken and taken.isdisjoint(path.name for path in files):
             return used[-1]
-    return paths.data / f"{REPLACED_PREFIX}{len(used) + 1}"
+    return create_archive(paths)
 
 
 def _move_blobs(paths: NodePaths, folder: Path, keep: set[str]) -> None:
-    for blob in list(paths.blobs.glob("[0-9a-f][0-9a-f]/*")):
+    for blob in list(paths.blobs.glob(f"{_SHARDS}/*")):
         if blob.name not in keep:
             target = paths.blobs / folder.name / blob.parent.name
             create_directory(target)
@@ -157,6 +187,8 @@ def _list_node_files(paths: NodePaths) -> list[Path]:
         paths.tls,
         paths.seeds,
         paths.join_addresses,
+        paths.remote,
+        paths.model_list,
         paths.pending_tls,
         paths.token_hash,
         *([paths.work] if any(paths.work.glob("*")) else []),  # keep an empty mount point

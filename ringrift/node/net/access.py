@@ -1,8 +1,8 @@
 """Authorize HTTP requests and Raft proposals, and enforce request limits.
 
 `RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
-clients without a certificate may only request one, members may read and renew their certificates,
-nodes may transfer blobs, voters may request a signing certificate, and operators may submit
+clients without a certificate may only request one, members may read, renew their certificates and
+leave, nodes may transfer blobs, voters may request a signing certificate, and operators may submit
 actions, read logs and export files. Membership and expiry are checked before each request and every
 second while it runs, so they also end event streams and downloads.
 
@@ -39,6 +39,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AccessView
+from ringrift.wire.join import LEAVE_PATH, MEMBER_REVOKED
 from ringrift.wire.pairing import CLUSTER_PATH, PAIR_PATH, POLL_PATH
 from ringrift.wire.views import ErrorView
 
@@ -231,8 +232,8 @@ def check_membership(state: ClusterState, subject: Subject) -> str | None:
         return f"{subject.node} is not a member of this cluster"
     if row.revoked is not None:
         return (
-            f"{subject.node} was revoked at log index {row.revoked}. To join again, use a new "
-            "token and an empty data directory"
+            f"{subject.node} was revoked at log index {row.revoked}. To join again, run "
+            "`ringrift leave`, then `ringrift join`"
         )
     if row.key != subject.fingerprint:
         return f"The certificate's key does not match the key registered for {subject.node}"
@@ -263,7 +264,9 @@ def authorize_request(
         return RequestError(503, "This node has not received the cluster state; try again shortly")
     rejection = check_membership(state, subject)
     if rejection is not None:
-        return RequestError(403, rejection)
+        row = state.members.rows.get(subject.node)
+        is_revoked = row is not None and row.revoked is not None
+        return RequestError(403, rejection, MEMBER_REVOKED if is_revoked else None)
     role = state.members.rows[subject.node].role
     if path.startswith(BLOBS_PREFIX):
         if role in NODE_ROLES:
@@ -282,7 +285,7 @@ def authorize_request(
             "operator's credentials, or run the command on a node without --url",
         )
     if role == "operator" or (
-        not needs_operator and (method in READ_METHODS or path == RENEW_PATH)
+        not needs_operator and (method in READ_METHODS or path in (RENEW_PATH, LEAVE_PATH))
     ):
         return None
     return RequestError(403, f"This request requires the operator role; {subject.node} is a {role}")
@@ -340,7 +343,7 @@ class AccessControl:
                 429, f"{member} already has {MAX_REQUESTS_PER_MEMBER} requests in progress"
             )
         if refused is not None:
-            response = error_response(refused.status, str(refused))
+            response = error_response(refused.status, str(refused), refused.code)
             if self._has_expired(scope):  # The client's next connection may have a new certificate.
                 response.headers["connection"] = "close"
             await response(scope, receive, send)

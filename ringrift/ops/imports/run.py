@@ -15,7 +15,7 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.signals import defer_interrupts
 from ringrift.base.versions import explain_unreadable
-from ringrift.node.lifecycle.restore_target import REPLACED_PREFIX
+from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
 from ringrift.ops.imports.counts import GameCounts

@@ -52,7 +52,7 @@ NODE_REJECTED = _local(
     "problem",
     "the cluster rejects this node",
     "The cluster rejects the node's key, for example after a revocation.",
-    fix=(FixStep("Stop it, then join from an empty data directory with a new token"),),
+    fix=(FixStep("Run `ringrift leave --force` on it, and then `ringrift join`"),),
     hides_others=True,
 )
 CERTIFICATE_EXPIRED = _local(

@@ -27,6 +27,7 @@ from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi
+from ringrift.node.net.leaving import LeaveContext, build_leave_route
 from ringrift.node.net.pairing import DENY_TOPIC, PairingHandler, build_pairing_routes
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
@@ -166,6 +167,9 @@ class PeerServer:
             build_reissue_route(self.reissue),
             build_renew_route(signing, state),
             build_signer_route(signing, partial(blocking, partial(find_root_key, self.paths))),
+            build_leave_route(
+                lambda: LeaveContext(node, state(), set(), set(), {}), self.propose, clock
+            ),
             build_blob_route(blob_server),
             *build_pairing_routes(self.pairing),
             *monitoring,
