@@ -9,6 +9,8 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from ringrift.engine.config import CONFIGS
+from ringrift.node.api.references import read_builtin_model
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.manual import read_readme_commands
 from tests.support.tui.terminal import run_in_terminal
@@ -158,6 +160,70 @@ def test_three_servers_form_and_operate_a_cluster(network):
         wait_for_status(first, f"games of {host.name}", lambda _, it=own_games: first.run(*it))
     for host in hosts:
         operate(host)
+
+
+def test_trial_run_grows_into_a_complete_cluster(network):
+    first, *others = hosts = [add_server(network, name) for name in NAMES]
+    for host in hosts:
+        host.env["RINGRIFT_WORKER_SLOTS"] = "1"  # The hosts share this machine's cores.
+        host.start("ringrift", README["up"][1])
+        wait_for_status(host, "a configuration", lambda it: it["configs"])
+        if host is first:
+            wait_for_status(host, "a weak champion", lambda it: it["configs"][0]["champion"])
+        host.terminate()
+    node = [*README["node"][:-1], "cpu"]  # as the README says for a server without a GPU
+    first.start(*node)
+    assert "all 12 game configurations" in first.run(*README["init"])
+    for host in others:
+        host.start(*node)
+        join(host, admit_in_dashboard(first, "W"))
+
+    def starts_from_builtin(status: dict) -> bool:
+        models = json.loads(first.run("curl", "--silent", "http://127.0.0.1:8770/models"))["models"]
+        # Every later champion has beaten its predecessor.
+        champions = {model["sha256"] for model in models if model["promoted_s"]}
+        return all(read_builtin_model(config.name).sha256 in champions for config in CONFIGS)
+
+    def is_complete(status: dict) -> bool:
+        signers = sum(bool(node["signer"]) for node in status["nodes"])
+        return signers == status["voters_alive"] == 3 and len(status["configs"]) == len(CONFIGS)
+
+    wait_for_status(first, "the built-in models are champions", starts_from_builtin)
+    for host in hosts:
+        wait_for_status(host, "three signers and twelve configurations", is_complete)
+        wait_for_status(host, "no warning", lambda it: it["problems"] == [])
+
+
+def test_worker_keeps_the_public_address_of_a_voter_behind_nat(network):
+    cloud, voter, worker, rails = (add_server(network, it) for it in ("cloud", *NAMES))
+    voter.run("ip", "link", "delete", "eth0")
+    for number in range(9):
+        voter.connect(rails, f"ib{number}", f"10.20.{number}.11/24", f"10.20.{number}.12/24")
+    voter.connect(cloud, "inside", "10.19.0.5/24", "10.19.0.1/24")
+    voter.run("ip", "route", "add", "default", "via", "10.19.0.1")
+    cloud.run("sysctl", "-qw", "net.ipv4.ip_forward=1")
+    rule = f"type nat hook prerouting priority -100; ip daddr {cloud.address} dnat to 10.19.0.5;"
+    cloud.run("nft", "-f", "-", stdin=f"table ip nat {{ chain public {{ {rule} }}; }}")
+
+    voter.env["RINGRIFT_PIPELINE_CONFIGS"] = "hex8_2p"
+    worker.env["RINGRIFT_WORKER_SLOTS"] = "1"
+    voter.start("ringrift", "node", "--profile", "voter")
+    voter.run(*README["init"])
+    assert "10.19.0.5:8775" in read_status(voter)["members"][0]["addresses"]
+    token = voter.run("ringrift", "token", "create")
+    worker.run("ringrift", "join", token, "--at", cloud.address, "--profile", "cpu")
+    assert "connected to 1 of 1" in worker.run("ringrift", "doctor", "voters")
+    worker.start("ringrift", "node")
+    wait_for_status(voter, "games", count_games)
+
+    for host in (worker, voter):
+        host.terminate()
+    for host in (voter, worker):
+        host.start("ringrift", "node")
+    wait_for_status(worker, "a leader", lambda it: it["leader_id"] and it["members"])
+    before = count_games(read_status(voter))
+    wait_for_status(voter, "more games", lambda it: count_games(it) > before)
+    assert "connected to 1 of 1" in worker.run("ringrift", "doctor", "voters")
 
 
 def join_tailnet(hosts: list[Host]) -> None:

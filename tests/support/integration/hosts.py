@@ -92,6 +92,14 @@ class Host:
         wait_for(f"{self.name} exits", lambda: self.process.poll() is not None)
         assert self.process.returncode == 0
 
+    def connect(self, other: "Host", interface: str, address: str, other_address: str) -> None:
+        """Add a network of only these two hosts. The addresses include their prefix length."""
+        peer = f"peer name {interface} netns {other._namespace}"
+        ip(f"-n {self._namespace} link add {interface} type veth {peer}")
+        for host, own in ((self, address), (other, other_address)):
+            ip(f"-n {host._namespace} address add {own} dev {interface}")
+            ip(f"-n {host._namespace} link set {interface} up")
+
     def list_processes(self) -> list[int]:
         return [int(pid) for pid in ip(f"netns pids {self._namespace}").split()]
 
