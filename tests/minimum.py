@@ -29,8 +29,8 @@ def is_healthy(data: str) -> bool:
 
 def start_node(stack: ExitStack, data: str, *options: str) -> None:
     command = [RINGRIFT, "node", "--data", data, "--port-offset", str(free_offset()), *options]
-    log = stack.enter_context(Path(f"{data}.log").open("wb"))
-    node = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+    with Path(f"{data}.log").open("wb") as log:
+        node = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
     stack.callback(node.terminate)
     wait_until(lambda: is_healthy(data), lambda: f"see {data}.log", interval_s=2.0)
 
