@@ -72,14 +72,15 @@ class Machine:
             self.paths.history.touch()
         return lambda it: leave.leave(it, None, Mock(), Mock(), force=False)
 
-    def _join_by_code(self, profile: str | None) -> None:
+    def _join_by_code(self, profile: str | None) -> object:
         def approve(_):
             code = re.search(r"Code: (\S+)", user.note.call_args.args[0])[1]
             trio.from_thread.run(self.server.actions.act, ApproveJoin(code, "voter"))
             return "y"
 
         user = Mock(ask=approve)
-        cluster_setup.request_admission(profile, None, None, f"127.0.0.1:{self.server.port}", user)
+        address = f"127.0.0.1:{self.server.port}"
+        return cluster_setup.request_admission(profile, None, None, address, user)
 
     def check(self, scenario: str) -> None:
         paths = NodePaths(locate(None, None, Mock()))
@@ -119,9 +120,11 @@ def run_interrupted(server, patch, scenario: str, has_node: bool, is_kill: bool,
         patch.setenv("HOME", home)
         machine = Machine(Path(home), server, has_node)
         command = machine.prepare(scenario)
+        result = None
         with interrupt(at, is_kill=is_kill) as interruption, suppress(UserError):
-            command("cpu")
-        if interruption.has_happened:
+            result = command("cpu")
+        if result is None:  # A full disk does not fail a command that has only deletions left.
+            assert interruption.has_happened
             was_marked = machine.paths.intent.exists()
             is_complete = machine.paths.origin.exists() and scenario == "join by code"
             # After the last rename, only a flush was left. The command then names the membership.
