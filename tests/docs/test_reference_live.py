@@ -56,7 +56,8 @@ def test_listener_serves_exactly_the_documented_routes(node, listener):
 @pytest.mark.parametrize("role", get_args(Role))
 def test_role_has_the_documented_access(node, role):
     with connect(node, "peer", role) as client:
-        for title, route in ROUTES.items():
+        # Leaving needs no body, and revokes the caller.
+        for title, route in sorted(ROUTES.items(), key=lambda it: it[0] == "POST /leave"):
             if "peer" in route.listeners:
                 is_allowed = {role, "any member", "anyone"} & set(route.roles)
                 expected = {200, *route.statuses} - {403} if is_allowed else {403}
