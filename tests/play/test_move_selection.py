@@ -59,6 +59,12 @@ def test_every_move_kind_works_with_every_input_method() -> None:
     assert covered >= {"overtaking_capture", "continue_capture_segment", "skip_capture"}
 
 
+def undo(view: Controller) -> None:
+    view.handle_key("u")
+    if view.input:  # The hexagonal board has a column U.
+        view.handle_key("enter")
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("config", BOARDS)
 def test_undo_restores_each_position_on_every_board(config: str) -> None:
@@ -75,7 +81,7 @@ def test_undo_restores_each_position_on_every_board(config: str) -> None:
         INPUT_METHODS[decision % 3](view, rng.choice(session.legal))
         read_screen(view)
     for row in reversed(rows):
-        view.handle_key("u")
+        undo(view)
         assert session.game.row.tobytes() == row
     assert session.run_command("u") == ["Nothing to undo"]
     assert session.game.row.tobytes() == new_session(config, *session.seats).game.row.tobytes()
@@ -193,7 +199,7 @@ def test_every_decision_can_be_made_with_the_mouse_and_with_the_keys(config: str
                 method(view, move)
                 assert session.moves == (move,)
                 assert "TURNS" in read_screen(view, 80, 40)
-                view.handle_key("u")
+                undo(view)
     assert covered == {
         *(f"place_ring {count}" for count in (1, 2, 3)),
         *(f"skip_{step}" for step in ("placement", "capture", "recovery", "territory_processing")),

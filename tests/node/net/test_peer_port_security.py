@@ -299,7 +299,9 @@ async def test_token_admits_one_key_until_it_expires(
         assert again.json()["node"] == first.json()["node"]
         reused = await http.post("/join", content=encode_join(secret, other))
         assert (reused.status_code, "already been used" in read_error(reused)) == (403, True)
-        stolen = await http.post("/join", content=encode_join(secret, key, "gpu-8"))
+        renamed = await http.post("/join", content=encode_join(secret, key, "gpu-8"))
+        assert renamed.json()["node"] == first.json()["node"]
+        stolen = await http.post("/join", content=encode_join(secret, other, "gpu-8"))
         assert stolen.status_code == 403
         assert len(node.voter.state.members.rows) == state[1]
         assert secret.hex() not in repr(log.entries)
