@@ -88,7 +88,7 @@ def export_model(
 
 
 def _record_games(path: Path, sha256: str, games: int) -> None:
-    known = json.loads(path.read_bytes()) if path.exists() else {}
+    known: dict[str, int] = json.loads(path.read_bytes()) if path.exists() else {}
     with atomic_write(path) as file:
         file.write(f"{json.dumps(known | {sha256: games}, indent=1)}\n".encode())
 

@@ -5,10 +5,12 @@ the identity (Chen et al., "Net2Net", 2016). Training then brings both into use.
 """
 
 import math
+from collections.abc import Iterator
+from typing import cast
 
 import torch
 from msgspec.structs import asdict, replace
-from torch import Tensor
+from torch import Tensor, nn
 
 from ringrift.train.network import Architecture, Network
 from ringrift.train.network.layers import BoardConvolution, HexFilter
@@ -92,7 +94,7 @@ def _shrink_filters(network: Network) -> dict[str, Tensor]:
     steps have a fixed size, so the old filters would learn that much slower than the new ones.
     """
     tensors = {name: tensor.clone() for name, tensor in network.state_dict().items()}
-    for path, layer in network.named_modules():
+    for path, layer in cast(Iterator[tuple[str, nn.Module]], network.named_modules()):
         if not isinstance(layer, BoardConvolution):
             continue
         (name,) = (name for name, _ in layer.filter.named_parameters())

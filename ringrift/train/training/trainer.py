@@ -139,8 +139,8 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         return None
     run = _TrainingLoop(job, learner, window, budget, around)
     with closing(run.loader):
-        must_imitate = teacher is not None and not run.has_checkpoint
-        if must_imitate and not _imitate(job, learner, teacher, window, around):
+        teacher = None if run.has_checkpoint else teacher
+        if teacher is not None and not _imitate(job, learner, teacher, window, around):
             return None
         if not run.train() or not around.team.is_main:
             return None
