@@ -21,8 +21,8 @@ MIN_SPEED_FRACTION: Final = 0.6
 """A node counts as fast from this fraction of the best speed. Equal hardware measures unequally."""
 RECENT_JOBS: Final = 4
 """A job that another node took over does not move a configuration, unless this many in a row do."""
-MAX_SMALL_MODEL_SLOTS: Final = 4
-"""The threads that can share a step of a small model, at the default batch size."""
+MAX_SMALL_MODEL_SLOTS: Final = 2
+"""A second thread trains a fifth faster, and replays new shards. More do better in self-play."""
 
 
 def count_required_slots(item: Item, slots: int) -> int:

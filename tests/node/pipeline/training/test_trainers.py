@@ -41,7 +41,7 @@ def test_one_node_trains_both_tracks_concurrently_with_few_slots_for_the_small_o
     jobs = {track: cluster.do(job).item for track, job in cluster.plan().items()}
     assert set(cluster.ledger.claim(slots=2, node="gpu").items) == set(jobs.values())
     items = cluster.state.work.rows
-    assert [count_required_slots(items[jobs[track]], 64) for track in ("", "gpu")] == [4, 16]
+    assert [count_required_slots(items[jobs[track]], 64) for track in ("", "gpu")] == [2, 16]
 
 
 def test_configurations_spread_over_the_fast_nodes():
