@@ -15,7 +15,8 @@ from ringrift.player.options import Deadline
 from ringrift.player.search import WinEvaluator
 from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import make_value_function
-from ringrift.train.games.player import Player, Position
+from ringrift.train.games.player import Player, Position, SearchPlayer, match_budget
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import Network
 from ringrift.train.network.weights import load_weights
 from ringrift.train.stats.scores import Histogram, Score, confidence_interval
@@ -52,8 +53,20 @@ class Arena:
         network = self._builtin if model is None else load_weights(model, self._config)[1]
         return LevelPlayer(self.tables, network, level)
 
-    def play(self, lone: Player, others: Player, games: int, seed: int) -> Histogram:
-        """Play each opening with `lone` in every seat, and return the openings by their wins."""
+    def create_match_player(self, simulations: int, model: Path) -> Player:
+        """Return a player with the search of promotion matches, which batches its games."""
+        budget = match_budget(simulations)
+        assert budget is not None
+        evaluator = Evaluator(load_weights(model, self._config)[1], "float32", "cpu")
+        return SearchPlayer(self.tables, evaluator, budget, slots=64)
+
+    def play(
+        self, lone: Player, others: Player, games: int, seed: int, concurrent_games: int = 1
+    ) -> Histogram:
+        """Play each opening with `lone` in every seat, and return the openings by their wins.
+
+        A `LevelPlayer` has one tree, whose evaluations it reuses only if it plays one game at once.
+        """
         match = play_match(
             self.tables,
             lone,
@@ -63,7 +76,7 @@ class Arena:
             judge=make_value_function(self.tables, WinEvaluator(self._builtin, self.tables)),
             stopping=lambda: False,
             progress=lambda finished, decisions: None,
-            concurrent_games=1,  # Each player has one tree, whose evaluations it reuses.
+            concurrent_games=concurrent_games,
         )
         assert match is not None
         return match.histogram

@@ -154,18 +154,24 @@ def appoint_champion(cluster: Cluster, model: str, config: str) -> None:
         cluster.apply(command)
 
 
-def play_selfplay(cluster: Cluster, config: str, settings: PipelineSettings, games: int) -> None:
-    item = build_selfplay_item(config, settings)
+def play_selfplay(
+    cluster: Cluster, config: str, settings: PipelineSettings, games: int, samples: int = 0
+) -> None:
+    """Play with the search budget of a configuration that has `samples` samples so far."""
+    item = build_selfplay_item(config, settings, samples=samples)
     for first in range(0, games, GAMES_PER_JOB):
         payload = replace(item.payload, games=min(GAMES_PER_JOB, games - first))
         cluster.run(replace(item, payload=payload))
 
 
-def play_builtin_games(config: str, games: int, directory: Path) -> tuple[list[Weights], int]:
+def play_builtin_games(
+    config: str, games: int, directory: Path, *, is_mature: bool = False
+) -> tuple[list[Weights], int]:
     """Return shards of a built-in model's self-play, and their number of full-search samples."""
     cluster = Cluster(directory, seed=0)
     import_champion(cluster, builtin.get_model_path(config), config)
-    play_selfplay(cluster, config, PipelineSettings(configs=(config,)), games)
+    settings = PipelineSettings(configs=(config,))
+    play_selfplay(cluster, config, settings, games, settings.deep_search_samples * is_mature)
     shards = [shard.facts for shard in cluster.state.shards.oldest_first(config)]
     files = [Weights(shard.sha256, str(cluster.blobs.path(shard.sha256))) for shard in shards]
     return files, sum(shard.full_rows for shard in shards)
