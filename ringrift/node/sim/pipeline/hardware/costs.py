@@ -21,8 +21,6 @@ MIN_BATCH_POSITIONS: Final = 64
 MAX_BATCH_POSITIONS: Final = 2_048
 JOB_STARTUP_S: Final = 0.5
 TRAINING_STARTUP_S: Final = 5.0
-TRAINING_SERIAL_FRACTION: Final = 0.65
-"""The part of a small model's step that threads do not share, from `benchmarks.training_threads`."""
 EVALUATIONS_PER_OPENING: Final = 1.4
 OPTIMIZER_STATE_FACTOR: Final = 4
 """The size of an optimizer state relative to its model."""

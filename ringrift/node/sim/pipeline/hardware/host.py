@@ -252,8 +252,7 @@ class Host(Worker):
         for batch in batch_hashes(surplus):
             self.propose(c.ReportFiles(node=self.name, has=batch))
         board = costs.get_board_cost(config)
-        parallel = (1 - costs.TRAINING_SERIAL_FRACTION) / slots
-        demand = Demand(board.scout_training_us / 1e6 * (costs.TRAINING_SERIAL_FRACTION + parallel))
+        demand = Demand(board.scout_training_us / 1e6)
         if item.needs.gflop and not self.kind.gpu_speed:
             demand = Demand(TRAINING_FLOPS_FACTOR * _estimate_gpu_model_on_cpu_s(config) / slots)
         elif item.needs.gflop:
