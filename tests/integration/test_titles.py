@@ -5,6 +5,7 @@ import json
 from ringrift import Client, load_model
 from ringrift.engine.config import Config
 from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.titles import get_titles
 from ringrift.train.network import initial_network
 from tests.support.integration.cluster import Cluster, data_directory, has_intact_file, is_listening
 from tests.support.integration.hosts import RINGRIFT, wait_for
@@ -127,3 +128,51 @@ def test_rolling_upgrade_from_release_0_4_keeps_games_titles_and_ratings(network
     assert after.models.rows[small].matches == before.models.rows[small].matches
     # Ratings are computed from those matches, which the two releases weigh differently.
     assert abs(read_ratings(cluster)[small].elo - rating.elo) < 2 * rating.standard_error
+
+
+def test_rolling_upgrade_from_release_0_5_keeps_both_histories_and_a_running_test(
+    network, tmp_path
+):
+    source = export_commit("be007d8", tmp_path)
+    env = {"PYTHONPATH": str(source), "RINGRIFT_PIPELINE_CONFIGS": CONFIG.name}
+    cluster = Cluster(network, env=env)
+    evaluator, gpu, _ = cluster.voters
+    cluster.configure(rating_precision=0)
+    evaluator.env |= SETTINGS
+    restart_voter(evaluator)
+    cluster.command("drain", gpu.name, "--detach")
+    gpu.env |= build_environment()
+    gpu.env["PYTHONPATH"] = f"{source}:{gpu.env['PYTHONPATH']}"
+    restart_voter(gpu, "--profile", "cuda")
+    first, second, equal = (save_damaged_model(gpu.home, CONFIG, 0.02, seed) for seed in range(3))
+    small = [promote(cluster, model) for model in (first, second)]
+    holders = small[-1], promote(cluster, save_gpu_model(gpu.home))
+    wait_for("both titles are held", lambda: read_holders(cluster) == holders)
+
+    def count_openings():
+        match = cluster.state().models.rows[equal.sha256].matches.get(second.sha256)
+        return 0 if match is None else sum(match.histogram)
+
+    # Without self-play there is no budget, so a close test waits after its first games.
+    cluster.command("import", str(equal.path))
+    openings = wait_for("the test starts", count_openings, TIMEOUT_S)
+    assert cluster.state().parameters.current.format == 17
+
+    for voter in reversed(cluster.voters):
+        voter.env["PYTHONPATH"] = voter.env["PYTHONPATH"].replace(str(source), str(ROOT))
+        restart_voter(voter)
+    wait_for("the new format", lambda: cluster.state().parameters.current.format == NEWEST)
+    state = cluster.state()
+    titles = get_titles(state.configs, CONFIG.name)
+    assert read_holders(cluster) == holders
+    assert titles["champion"].former == tuple(small)
+    assert titles["cpu-champion"].former == (first.sha256,)
+    assert state.models.rows[equal.sha256].verdict is None
+    assert count_openings() >= openings
+
+    openings = count_openings()
+    cluster.configure(evaluation_share=1)
+    wait_for("the test continues", lambda: count_openings() > openings, TIMEOUT_S)
+    assert cluster.state().models.title_tests[equal.sha256] == {"cpu-champion": second.sha256}
+    cluster.command("rollback", CONFIG.name, "--title", "cpu-champion")
+    wait_for("the rollback", lambda: read_holders(cluster) == (first.sha256, holders[1]))
