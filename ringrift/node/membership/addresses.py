@@ -293,7 +293,7 @@ def rank_addresses(
     The order is private LAN, Tailscale, public, then container bridges, with IPv4 first in each
     group. Loopback, link-local and hardware addresses are omitted.
 
-    A GPU server has a private address on each of its RDMA cards, which could fill the list. The
+    A GPU server has a private address on each of its RDMA NICs, which could fill the list. The
     `routed` interfaces, which have a default route, and one address of each kind therefore stay.
     """
     found: dict[str, _AddressKind] = {}
