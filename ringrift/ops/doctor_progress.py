@@ -50,4 +50,4 @@ class DoctorProgress:
             if self._has_missing_kernels():
                 self._reporter.note("Compiling the game engine. This takes a few minutes, once.")
         if pending:
-            self._reporter.progress(f"Waiting for {', '.join(pending)} …")
+            self._reporter.progress(f"Running checks: {', '.join(pending)} …")
