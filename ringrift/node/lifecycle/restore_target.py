@@ -12,6 +12,7 @@ import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, fsync_path
+from ringrift.builtin.history import count_builtin_games
 from ringrift.location.contents import holds_standalone_node
 from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
@@ -156,8 +157,14 @@ def find_standalone_archive(paths: NodePaths) -> Path | None:
 
 
 def format_import_command(paths: NodePaths, archive: Path | None) -> str | None:
-    """Return the command that imports an archive's games and models, or None if it has none."""
-    if archive is None or not (files := paths.blobs / archive.name).exists():
+    """Return the command that imports an archive's games and models, or None if it has none.
+
+    Built-in models do not count, because every node has them.
+    """
+    if archive is None:
+        return None
+    files = paths.blobs / archive.name
+    if all(count_builtin_games(blob.name) for blob in files.glob(f"{_SHARDS}/*")):
         return None
     return shlex.join(["ringrift", "import", str(files), "--data", str(paths.data)])
 
