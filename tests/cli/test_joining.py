@@ -1,6 +1,7 @@
 """`join`, `init` and `node`: token sources, retries and the choice of data directory."""
 
 import datetime as dt
+import hashlib
 import io
 import json
 import os
@@ -19,9 +20,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from ringrift import builtin
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.location.join_addresses import load_join_addresses
+from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent, restore_target
 from ringrift.node.lifecycle.root_key import record_root_location
 from ringrift.node.runtime.directory import (
@@ -146,6 +149,40 @@ def test_join_archives_a_standalone_run(cluster, root, monkeypatch, is_interrupt
     assert read_identity(paths).node_id == "new"
     archive = Path(shlex.split(re.search("ringrift import (.*)", done.stdout)[1])[0])
     assert {path.name for path in archive.glob("??/*")} == files != set()
+
+
+def test_join_does_not_suggest_importing_built_in_models(cluster, root):
+    make_standalone(root / "laptop")
+    store = BlobStore(NodePaths(root / "laptop").blobs)
+    model = builtin.get_model_path("hex8_2p")
+    store.copy(model, hashlib.sha256(model.read_bytes()).hexdigest())
+    done = ringrift("join", cluster.text)
+    assert done.returncode == 0 and "ringrift import" not in done.stdout
+
+
+def test_join_is_recorded_before_a_standalone_node_is_archived(cluster, root, monkeypatch):
+    paths = NodePaths(root / "laptop")
+    make_standalone(paths.data)
+
+    def archive_and_stop(*arguments, **options):
+        restore_target.archive_node_files(*arguments, **options)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(enrollment, "archive_node_files", archive_and_stop)
+    send = enrollment.redeem_token(cluster.token, "laptop", Mock(), retry=False)
+    with pytest.raises(KeyboardInterrupt):
+        enrollment.enroll(paths, cluster.token, "new", send, Mock())
+    assert paths.intent.exists() and not paths.identity.exists()
+
+
+def test_member_that_lost_its_certificate_is_not_archived(cluster, root):
+    paths = NodePaths(root / "laptop")
+    ringrift("join", cluster.text)
+    member = read_identity(paths)
+    (paths.tls / "node.pem").unlink()
+    assert ringrift("join", cluster.text).returncode == 2
+    assert (read_identity(paths), cluster.requests) == (member, 1)
+    assert restore_target.list_archives(paths) == []
 
 
 def test_operator_token_leaves_a_standalone_node_in_place(cluster, root):

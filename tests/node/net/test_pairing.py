@@ -131,6 +131,21 @@ async def test_only_the_approved_and_confirmed_code_is_admitted(server):
     assert list_roles(server) == ["node"]
 
 
+async def test_approval_ignores_a_request_that_a_non_voter_claims_to_hold(server, monkeypatch):
+    await server.admit("worker", "node")
+    code, _ = await reveal(server)
+
+    async def answer_as_worker(node, _, code):
+        if node != "worker":
+            raise RequestError(404, "unknown")
+        return await server.pairing.serve_query(code, deny=False)
+
+    monkeypatch.setattr(server.actions, "query", answer_as_worker)
+    with pytest.raises(RequestError) as raised:
+        await server.actions.act(ApproveJoin(code))
+    assert raised.value.code == "join_request_unknown"
+
+
 @pytest.mark.extended
 async def test_cluster_with_the_same_name_cannot_relay_a_request(server, tmp_path, monkeypatch):
     async with run_peer_server(tmp_path / "impostor") as impostor:
