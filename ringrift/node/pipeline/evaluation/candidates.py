@@ -45,6 +45,7 @@ from ringrift.node.state.commands import (
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.promotion import promotion_test
 from ringrift.wire.panels import MIN_PANEL_SIZE
@@ -56,12 +57,16 @@ CLOSE_TEST_GAMES = 1_000
 They prove a gain of about 30 Elo. The limit grows with the evidence that later tests need, so that
 they prove the same gain. A fixed limit would eventually allow no promotion but a clear lead's.
 """
+LARGE_BOARD_CLOSE_TEST_GAMES = 250
+"""A large board's games take over ten times as long, so 1,000 could hold a title for an hour."""
 
 
 def compute_close_test_games(state: ClusterState, challenge: Challenge) -> float:
     """Return the games after which a test yields to a newer model, unless it leads clearly."""
+    is_large = is_large_board(challenge.model.config)
+    games = LARGE_BOARD_CLOSE_TEST_GAMES if is_large else CLOSE_TEST_GAMES
     first = promotion_test(1, choose_test(state))
-    return CLOSE_TEST_GAMES * (build_title_test(state, challenge).accepts_at / first.accepts_at)
+    return games * (build_title_test(state, challenge).accepts_at / first.accepts_at)
 
 
 class EvidenceSource(Protocol):

@@ -7,7 +7,12 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation.candidates import CLOSE_TEST_GAMES
+from ringrift.node.pipeline.evaluation import candidates
+from ringrift.node.pipeline.evaluation.candidates import (
+    CLOSE_TEST_GAMES,
+    LARGE_BOARD_CLOSE_TEST_GAMES,
+    compute_close_test_games,
+)
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import build_title_test
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -111,8 +116,15 @@ def test_close_test_yields_to_a_newer_model_after_a_bounded_number_of_games(ledg
     assert list_tested(ledger) == [newer if yields else model]
 
 
+@pytest.mark.parametrize(("config", "games"), [("square8_4p", 1_000), ("square19_2p", 250)])
+def test_close_test_on_a_large_board_yields_sooner(ledger, config, games):
+    ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
+    model = ledger.state.models.rows[ledger.publish(6, config=config)]
+    assert compute_close_test_games(ledger.state, find_challenge(ledger.state, model)) == games
+
+
 def test_clear_lead_is_not_superseded(ledger, monkeypatch):
-    monkeypatch.setattr("ringrift.node.pipeline.evaluation.candidates.CLOSE_TEST_GAMES", 40)
+    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
     model = ledger.publish(6)
     ledger.record(model, CHAMPION, 3, 10, 7)
     ledger.publish(7)
@@ -289,6 +301,15 @@ def test_run_that_gains_20_elo_per_doubling_keeps_promoting(seed):
     champions = run_candidates(seed, elos, games_per_model=400)
     assert max(elo - champion for elo, champion in zip(elos, champions, strict=True)) < 50
     assert len(set(champions)) > 3
+
+
+@pytest.mark.extended
+def test_large_board_limit_keeps_promoting(monkeypatch):
+    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", LARGE_BOARD_CLOSE_TEST_GAMES)
+    elos = [20 * math.log2(1 + number / 4) for number in range(1, 253)]
+    champions = run_candidates(0, elos, games_per_model=200)
+    assert max(elo - champion for elo, champion in zip(elos, champions, strict=True)) < 75
+    assert len(set(champions)) > 2
 
 
 @pytest.mark.slow
