@@ -57,7 +57,7 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
         rows = {
             "shape": self.shape,
             "GPU use by hour": " ".join(f"{it:.0%}" for it in self.hourly_gpu_use) or "no GPU",
-            "CPU champion's Elo gain by hour": " ".join(gains) or "unknown",
+            "CPU champion's Elo gain by hour": f"{' '.join(gains) or 'unknown'} (assumed curve)",
             "GPU models play everywhere": "never"
             if takeover_s is None
             else f"after {format_duration(takeover_s)}",

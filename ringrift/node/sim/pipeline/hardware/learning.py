@@ -1,4 +1,4 @@
-"""The assumed learning curves: 80 Elo for each doubling of the samples that a lineage trains on."""
+"""The learning curves: a fixed gain for each doubling of the samples that a lineage trains on."""
 
 import math
 from typing import Final
@@ -11,7 +11,9 @@ from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.state.work import GPU_TRACK, TrainingOutcome, TrainingWork, training_track
 
 BUILTIN_ELO: Final = 1650.0
-ELO_PER_DOUBLING: Final = 80.0
+SCOUT_ELO_PER_DOUBLING: Final = 35.0
+"""Measured on `hex8_2p`, with a 95% interval of 7 to 61. Every other figure here is assumed."""
+GPU_ELO_PER_DOUBLING: Final = 80.0
 NOISE_ELO: Final = 8.0
 BUILTIN_SAMPLES: Final = 5e6
 MAX_SCOUT_GAIN_ELO: Final = 150.0
@@ -47,9 +49,11 @@ class Learning:
             start_elo = self._jobs.get_elo(work.parent)
             samples = self.earlier_samples.get(config, 0.0)
         samples += drawn
-        gain = ELO_PER_DOUBLING * math.log2(1 + samples / BUILTIN_SAMPLES)
-        if not is_large:
-            gain = min(MAX_SCOUT_GAIN_ELO, gain)
+        doublings = math.log2(1 + samples / BUILTIN_SAMPLES)
+        if is_large:
+            gain = GPU_ELO_PER_DOUBLING * doublings
+        else:
+            gain = min(MAX_SCOUT_GAIN_ELO, SCOUT_ELO_PER_DOUBLING * doublings)
         elo = start_elo + gain + self._cluster.rng.gauss(0, NOISE_ELO)
         if is_large:
             elo = max(elo, self._floors.get(config, -math.inf))
