@@ -8,7 +8,8 @@ clients. In the second, a client polls each node like the dashboard, and also do
 `/models` and `/work` like a released program.
 
 Exits with status 1 if the worker spends 10 ms per result without clients, or the leader's event
-loop is blocked for 50 ms. Time that the loop's thread spends waiting for a core does not count.
+loop stalls for a fifth of the `lan` election timeout, which could cost it a heartbeat. Time that
+the loop's thread spends waiting for a core does not count.
 """
 
 import argparse
@@ -37,6 +38,7 @@ from ringrift.node.lifecycle.cluster_switch import write_log
 from ringrift.node.lifecycle.sentinel import build_node_environment
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.node import Node
+from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.formats import NEWEST
@@ -46,7 +48,7 @@ from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import ringrift
 
 MAX_WORKER_MS_PER_RESULT = 10.0
-MAX_BLOCKED_MS = 50.0
+MAX_STALL_MS = 1000 * TIMINGS["lan"].election / 5
 WARM_UP_S = 10.0
 PROFILE = """
 [node]
@@ -270,7 +272,7 @@ def measure_phase(
             f"  {name}: {1000 * change(name, 'cpu_s') / results:.1f} ms of CPU per result "
             f"({1000 * change(name, 'loop_cpu_s') / results:.1f} on the event loop), "
             f"{change(name, 'fits')} fits; watchdog: p99 {sample['lag_ms_p99']:.0f} ms, "
-            f"{change(name, 'blocks')} lags over {MAX_BLOCKED_MS:.0f} ms"
+            f"{change(name, 'blocks')} reported lags"
         )
         for key in ("total", "longest"):
             if sample[key]:
@@ -309,7 +311,7 @@ def main() -> int:
         worker_ms, idle_stall_ms = measure_phase(nodes, options.seconds, {})
         print("with clients:")
         _, polled_stall_ms = measure_phase(nodes, options.seconds, POLLS)
-    is_blocked = max(idle_stall_ms, polled_stall_ms) >= MAX_BLOCKED_MS
+    is_blocked = max(idle_stall_ms, polled_stall_ms) >= MAX_STALL_MS
     return int(worker_ms >= MAX_WORKER_MS_PER_RESULT or is_blocked)
 
 

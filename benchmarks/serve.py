@@ -6,9 +6,10 @@ It starts a node that runs no jobs, imports two hex8_2p models and runs `ringrif
 builtin` with its defaults. It needs Linux and takes about five minutes. It exits 1 if a target is
 missed.
 
-1. Overhead. Each position is searched with 64 simulations by the match player in this process, and
-   by the server from its notation and from its move list. `wall` includes this client's HTTP code;
-   `CPU` covers the server and is less affected by other load.
+1. Overhead. Each position is searched with 64 simulations by `Model.best_move` in this process,
+   and by the server from its notation and from its move list. Both run the same search, so the
+   ratio is the cost of serving. `wall` includes this client's HTTP code; `CPU` covers the server
+   and is less affected by other load.
 2. Latency. One client plays at level 5 on the small boards.
 3. Load. Clients play at level 10 on all twelve configurations while the other model is promoted
    and rolled back, and then the node is stopped.
@@ -38,26 +39,18 @@ import psutil
 import torch
 
 from benchmarks.serve_load import Results, play, play_concurrently
-from ringrift import (
-    Client,
-    ClientError,
-    Config,
-    Game,
-    builtin,
-    load_evaluator,
-)
+from ringrift import Client, ClientError, Config, Game, builtin, load_model
 from ringrift.builtin import ladder
 from ringrift.engine.config import CONFIGS
 from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import MAX_LEVEL
-from ringrift.player.search import plan_budget
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
-from ringrift.train.games.player import Position, SearchPlayer
 from ringrift.wire.actions import SetChampion
 
 CONFIG = Config.parse("hex8_2p")
 SIMULATIONS = 64
+WARM_UP_POSITIONS = 10
 MAX_RATIO = 1.5
 MAX_IDLE_LATENCY_S = 0.1
 MAX_LOADED_LATENCY_S = 5.0
@@ -141,9 +134,9 @@ def sample_decisions(count: int) -> list[tuple[Game, list[str]]]:
 
 def measure_overhead(address: str, server_pid: int, model: Path, positions: int) -> bool:
     samples = sample_decisions(positions)
-    evaluator = load_evaluator(CONFIG, model, seed=0, device="cpu")
-    player = SearchPlayer(samples[0][0].tables, evaluator, plan_budget(SIMULATIONS), slots=1)
-    player.choose([Position(Game.new(CONFIG.name).row, None, None)])
+    player = load_model(model, device="cpu")
+    for game, _ in sample_decisions(positions + WARM_UP_POSITIONS)[positions:]:
+        player.best_move(game, simulations=SIMULATIONS)
     connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
     pids = [server_pid, *(worker.pid for worker in psutil.Process(server_pid).children())]
     server_clocks = [(~pid << 3) | 2 for pid in pids]  # as from clock_getcpuclockid(3)
@@ -158,9 +151,8 @@ def measure_overhead(address: str, server_pid: int, model: Path, positions: int)
 
     with closing(connection):
         for game, moves in samples:
-            position = Position(game.row, None, None)
-            with measure("bare search", time.CLOCK_THREAD_CPUTIME_ID):
-                player.choose([position])
+            with measure("in process", time.CLOCK_THREAD_CPUTIME_ID):
+                player.best_move(game, simulations=SIMULATIONS)
             for name, body in (("position", {"position": game.state}), ("moves", {"moves": moves})):
                 with measure(f"served, {name}", *server_clocks):
                     status, reply = post_move(connection, {"config": CONFIG.name} | body)
@@ -170,11 +162,10 @@ def measure_overhead(address: str, server_pid: int, model: Path, positions: int)
     print(f"{'':18}{'wall ms':>8}{'ratio':>7}{'CPU ms':>8}{'ratio':>7}")
     for name in wall:
         columns = (
-            f"{1e3 * t[name] / positions:8.2f}{t[name] / t['bare search']:7.2f}"
-            for t in (wall, cpu)
+            f"{1e3 * t[name] / positions:8.2f}{t[name] / t['in process']:7.2f}" for t in (wall, cpu)
         )
         print(f"{name:18}{''.join(columns)}")
-    return all(max(times.values()) <= MAX_RATIO * times["bare search"] for times in (wall, cpu))
+    return all(max(times.values()) <= MAX_RATIO * times["in process"] for times in (wall, cpu))
 
 
 def measure_idle_latency(address: str) -> bool:

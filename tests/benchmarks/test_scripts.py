@@ -23,7 +23,7 @@ SMALL_RUNS = {
     "dashboard_speed": "--nodes 5 --items 10 --idle-seconds 1",
     "first_start": ".",
     "gpu": "--device cpu --quick",
-    "idle_node": "--seconds 1 --fake-jobs",
+    "idle_node": ". --seconds 1 --fake-jobs",
     "inference": "hex8_2p --presets scout",
     "levels": "hex8_2p 1 2 --games 2",
     "play_screen": ". --starts 1 --keys 2",
