@@ -27,15 +27,17 @@ from ringrift.engine.caches import cache_directory
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
+from ringrift.wire.actions import ApproveJoin
 from ringrift.wire.views import StatusView
 from tests.support.node.process import descendants
 from tests.support.paths import FAKE_JOB, ROOT
 from tests.support.ports import free_offset
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 
 TUTORIAL = ROOT / "docs/tutorial.md"
 INSTALL_COMMANDS = ["make .venv/.runtime", "source .venv/bin/activate"]
 STEP = re.compile(r"^\$ (.+)$|^<!-- wait: (.+) -->$", re.MULTILINE)
+PEER_PORT = 8775
 POLL_INTERVAL_S = 0.25
 RETRY_INTERVAL_S = 2.0
 RETRIED_COMMANDS = ("grep ", "ringrift health")
@@ -102,9 +104,30 @@ class Shell:
             time.sleep(RETRY_INTERVAL_S)
         return self._output.read_text()
 
+    def join(self, command: str) -> None:
+        """Run `ringrift join` on a terminal, and admit it as the dashboard's `W` does."""
+        command = command.replace("127.0.0.1", f"127.0.0.1:{PEER_PORT + self._offset}")
+        terminal, device = os.openpty()
+        with os.fdopen(terminal, "wb", buffering=0) as keyboard, os.fdopen(device, "rb"):
+            self._start(command, os.ttyname(device))
+            code = wait_until(
+                lambda: re.search(r"Code: (\S+)", self._output.read_text()), self._output.read_text
+            )
+            with closing(Client(self.directory / "a/node.sock")) as client:
+                client.act(ApproveJoin(code[1], "voter"))
+            keyboard.write(b"y\n")
+            assert self._finish(command) == 0, self._output.read_text()
+
     def _execute(self, command: str) -> int:
-        script = f"{{ {command}\n}} < /dev/null > '{self._output}' 2>&1; echo $?\n"
+        self._start(command, os.devnull)
+        return self._finish(command)
+
+    def _start(self, command: str, stdin: str) -> None:
+        self._output.write_text("")
+        script = f"{{ {command}\n}} < {stdin} > '{self._output}' 2>&1; echo $?\n"
         self._bash.stdin.write(script.encode())
+
+    def _finish(self, command: str) -> int:
         finished, _, _ = select.select([self._bash.stdout], [], [], DEADLINE_S)
         assert finished, f"`{command}` timed out:\n{self._output.read_text()}"
         return int(self._bash.stdout.readline())
@@ -160,6 +183,8 @@ def test_tutorial_commands_succeed(shell: Shell) -> None:
     for command, condition in steps[len(INSTALL_COMMANDS) :]:
         if condition:
             shell.wait_for(condition)
+        elif command.startswith("ringrift join"):
+            shell.join(command)
         elif command.startswith("ringrift match"):
             replace_with_untrained_model(shell.directory / "champion.safetensors")
             shell.run(f"{command} --simulations 0")
