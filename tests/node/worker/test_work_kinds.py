@@ -7,6 +7,7 @@ from unittest.mock import MagicMock
 
 import msgspec
 import pytest
+from msgspec.structs import asdict
 
 from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.state.features import Features
@@ -17,13 +18,16 @@ from ringrift.node.state.work import (
     EvaluationWork,
     Item,
     Outcome,
+    PanelTask,
     Payload,
+    SelfplayOptions,
     SelfplayOutcome,
     SelfplayWork,
     TrainingOutcome,
     TrainingWork,
+    TransferWork,
 )
-from ringrift.node.worker.kinds import HANDLERS, job_kind, list_input_files
+from ringrift.node.worker.kinds import HANDLERS, get_handler, job_kind, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
@@ -72,7 +76,7 @@ def build_job(
         cache_root=cache_root,
         threads=threads,
     )
-    return HANDLERS[item.kind].build_job(item.payload, context)
+    return get_handler(item).build_job(item.payload, context)
 
 
 def validate(
@@ -117,6 +121,23 @@ def test_selfplay_job_receives_all_payload_fields() -> None:
     for name in SelfplayWork.__struct_fields__:
         if name not in ("weights", "teacher", "options"):
             assert getattr(job, name) == getattr(SELFPLAY, name)
+
+
+def test_selfplay_job_receives_the_feedback_options() -> None:
+    options = SelfplayOptions(temperature=0.7, opponent="heuristic-2", opponent_share=0.25)
+    job = build_job(item(SELFPLAY.with_options(options)))
+    assert {name: getattr(job, name) for name in options.__struct_fields__} == asdict(options)
+
+
+def test_panel_task_receives_its_seed_and_games() -> None:
+    task = PanelTask(stage=1, number=2, seed="cd" * 16, games=(4, 9))
+    job = build_job(item_with(EVALUATION, task=task))
+    assert (job.seed, job.games) == (task.seed, task.games)
+
+
+def test_transfer_job_converts_from_the_source_configuration() -> None:
+    job = build_job(item(TransferWork(MODEL, "square8_3p", by="n")))
+    assert (job.source.sha256, job.source_config, job.config) == (MODEL, "square8_3p", "hex8_2p")
 
 
 def test_training_job_receives_all_payload_fields() -> None:
