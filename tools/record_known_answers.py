@@ -20,6 +20,7 @@ import numpy as np
 import torch
 from msgspec.structs import replace
 
+from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.train.check.answers import (
     ANSWERS_PATH,
     Answer,
@@ -116,7 +117,8 @@ def main() -> None:
             with TemporaryDirectory() as directory:
                 recordings[stage] = Recording(Workloads(run_job, Path(directory)).compute(stage))
     stored = read_answers() if ANSWERS_PATH.exists() else {}
-    recordings |= {case.name: record_case(case, stored.get(case.name)) for case in list_cases()}
+    for case in list_cases(build_worker_jobs()):
+        recordings[case.name] = record_case(case, stored.get(case.name))
     lines = (f'"{name}": {encode_recording(it)}' for name, it in recordings.items())
     ANSWERS_PATH.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")
 

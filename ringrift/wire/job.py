@@ -270,11 +270,15 @@ class CheckWorkload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class CheckJob(
     msgspec.Struct, frozen=True, tag="check", tag_field="kind", forbid_unknown_fields=True
 ):
-    """Run stages of the known-answer check until one fails, and report each as a `StageResult`."""
+    """Run stages of the known-answer check until one fails, and report each as a `StageResult`.
+
+    The stage `variants` also runs `worker_jobs`, which the node has built from work items.
+    """
 
     stages: tuple[Stage, ...]
     threads: Threads = 1
     workload: CheckWorkload | msgspec.UnsetType = msgspec.UNSET
+    worker_jobs: dict[str, JobSpec] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):

@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.runtime.clock import AwakeClock
+from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.wire.check import Stage, StageResult
 from ringrift.wire.job import CheckJob, CheckWorkload, Failed, JobLine
@@ -61,7 +62,8 @@ async def run_stages(
             record(line)
 
     limits = ProcessLimits(STAGE_TIMEOUT_S, math.inf, _STOP_GRACE_S, stall_s=STAGE_TIMEOUT_S)
-    job = CheckJob(tuple(stages), workload=workload)
+    worker_jobs = build_worker_jobs() if "variants" in stages else UNSET
+    job = CheckJob(tuple(stages), workload=workload, worker_jobs=worker_jobs)
     process = JobProcess(command, job, directory, limits, AwakeClock())
     try:
         ending = await process.run(on_start, on_line, gpus)

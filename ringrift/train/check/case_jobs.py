@@ -2,6 +2,8 @@
 
 import itertools
 import math
+from collections.abc import Sequence
+from contextlib import chdir
 from pathlib import Path
 from typing import Any, Final
 
@@ -90,10 +92,7 @@ class CaseJobs:
             greedy=True,
         )
         _, lines = self._run(replace(job, **options))
-        shards = [Weights(it.sha256, it.path) for it in lines if isinstance(it, ShardWritten)]
-        paths = [(Path(shard.path), shard.sha256) for shard in shards]
-        self._add("shard", [(read_shard(path, sha), read_metrics(path)) for path, sha in paths])
-        return tuple(shards)
+        return self._add_shards(lines)
 
     def match(self, candidate: Weights, opponent: Weights | str, **options: Any) -> None:
         """Play a match."""
@@ -118,21 +117,20 @@ class CaseJobs:
         done, _ = self._run(replace(job, **options))
         if not isinstance(done, TrainingDone):
             return None
-        assert done.state_path is not None and done.state_sha256 is not None, done
-        tensors, info = load_state(Path(done.state_path), done.state_sha256)
-        before = {} if parent is None else dict(self.load(parent).named_parameters())
-        parts: dict[str, list[object]] = {}
-        for key, tensor in sorted(tensors.items()):
-            part, name = key.split("/")
-            # A few steps change the weights by far less than the tolerance.
-            if part in ("network", "average") and name in before:
-                change = tensor - before[name].detach()
-                parts.setdefault(f"{part} change", []).append(change.numpy())
-            else:
-                parts.setdefault(part, []).append(tensor.numpy())
-        self._add("training state", (info, parts), _UPDATE_TOLERANCE)
-        self.evaluate(Weights(done.sha256, done.path))
+        self._add_training(done, parent)
         return done
+
+    def run_as_built(self, job: JobSpec) -> None:
+        """Record a job spec that has relative paths, and run it with only its run ID replaced."""
+        self._add("spec", job)
+        with chdir(self.directory):
+            if isinstance(job, SelfplayJob) and job.carry is not None:
+                Path(job.carry).parent.mkdir(parents=True)
+            # At a second per reading, a long job would reach its time limit.
+            done, lines = self._run(replace(job, run_id=self._run_id), clock_step_s=0.01)
+            self._add_shards(lines)
+            if isinstance(job, TrainingJob) and isinstance(done, TrainingDone):
+                self._add_training(done, job.parent)
 
     def evaluate(self, model: Weights) -> None:
         """Record a model's metadata, and its outputs on fixed positions."""
@@ -155,7 +153,7 @@ class CaseJobs:
         file = save_weights(self.directory, network, info)
         return Weights(file.sha256, str(file.path))
 
-    def _run(self, job: JobSpec) -> tuple[object, list[JobLine]]:
+    def _run(self, job: JobSpec, clock_step_s: float = 1.0) -> tuple[object, list[JobLine]]:
         lines: list[JobLine] = []
         progress: list[Progress] = []
 
@@ -165,9 +163,9 @@ class CaseJobs:
             elif line.unit in (GAMES_UNIT, SAMPLES_UNIT):
                 progress.append(line)
 
-        # Each reading of the clock takes a second, so jobs report every step on any machine.
+        # Each reading advances the clock, so jobs report the same steps on any machine.
         context = JobContext(
-            itertools.count(0.0).__next__,
+            itertools.count(0.0, clock_step_s).__next__,
             emit,
             lambda: bool(progress) and progress[-1].done >= self.stop_at,
             lambda: self.next_model if len(progress) >= _LINES_BEFORE_RELOAD else None,
@@ -177,6 +175,28 @@ class CaseJobs:
         # The number of reports shows whether a job has resumed or started again.
         self._add("result", (finished, lines, len(progress), progress[-1:]))
         return finished.result, lines
+
+    def _add_shards(self, lines: Sequence[JobLine]) -> tuple[Weights, ...]:
+        shards = [Weights(it.sha256, it.path) for it in lines if isinstance(it, ShardWritten)]
+        paths = [(Path(shard.path), shard.sha256) for shard in shards]
+        self._add("shard", [(read_shard(path, sha), read_metrics(path)) for path, sha in paths])
+        return tuple(shards)
+
+    def _add_training(self, done: TrainingDone, parent: Weights | None) -> None:
+        assert done.state_path is not None and done.state_sha256 is not None, done
+        tensors, info = load_state(Path(done.state_path), done.state_sha256)
+        before = {} if parent is None else dict(self.load(parent).named_parameters())
+        parts: dict[str, list[object]] = {}
+        for key, tensor in sorted(tensors.items()):
+            part, name = key.split("/")
+            # A few steps change the weights by far less than the tolerance.
+            if part in ("network", "average") and name in before:
+                change = tensor - before[name].detach()
+                parts.setdefault(f"{part} change", []).append(change.numpy())
+            else:
+                parts.setdefault(part, []).append(tensor.numpy())
+        self._add("training state", (info, parts), _UPDATE_TOLERANCE)
+        self.evaluate(Weights(done.sha256, done.path))
 
     def _add(self, name: str, result: object, tolerance: float = _TOLERANCE) -> None:
         self.answers += fingerprint(f"job {self._jobs}'s {name}", result, tolerance)

@@ -19,7 +19,6 @@ from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.check.answers import Answer
 from ringrift.train.check.case_jobs import BATCH_SIZE, CaseJobs
 from ringrift.train.check.workloads import ANCHOR, GAMES, RunJob
-from ringrift.train.data.loader import CHUNK_SAMPLES
 from ringrift.train.data.sampling import STRATEGIES
 from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.network import architecture_for, initial_network
@@ -27,6 +26,7 @@ from ringrift.train.network.architecture import PRESETS
 from ringrift.wire.job import (
     INDEXED_SEED_PREFIX,
     UNDECIDED_SEED_PREFIX,
+    JobSpec,
     LookaheadVersion,
     SearchRule,
     Teacher,
@@ -60,8 +60,10 @@ class Case:
         return jobs.answers
 
 
-def list_cases() -> Iterator[Case]:
-    """Yield every case."""
+def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
+    """Yield every case, including one for each job that the worker's handlers have built."""
+    for subject, job in worker_jobs.items():
+        yield Case(subject, partial(CaseJobs.run_as_built, job=job), job.config)
     for config in CONFIGS:
         # Each board and each player count meets both search rules and both kinds of match.
         turn = list(BOARDS).index(config.board) + config.players
@@ -90,7 +92,6 @@ def list_cases() -> Iterator[Case]:
     yield Case("resumed match", _resume_match, _MULTIPLAYER)
     yield Case("resumed training", _resume_training)
     yield Case("continued training", _continue_training)
-    yield Case("long training", _train_long)
     yield Case("training from a teacher", _train_from_teacher)
     yield Case("training on a full window", _train_on_full_window)
     yield Case("match with unequal simulations", _play_unequal_match, _MULTIPLAYER)
@@ -244,13 +245,6 @@ def _continue_training(jobs: CaseJobs) -> None:
     state = Weights(done.state_sha256, done.state_path)
     model = Weights(done.sha256, done.path)
     train(model, parent_state=state, window_rows=30, max_reuse=12, max_seconds=8)
-
-
-def _train_long(jobs: CaseJobs) -> None:
-    """Train on two threads, past the warm-up and through several of the loader's chunks."""
-    # At the usual learning rate, rounding errors would grow beyond the tolerance.
-    samples = 2 * CHUNK_SAMPLES + 256
-    jobs.train(new_rows=samples, max_reuse=1, batch_size=64, learning_rate=1e-5, threads=2)
 
 
 def _train_from_teacher(jobs: CaseJobs) -> None:

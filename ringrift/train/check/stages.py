@@ -1,7 +1,7 @@
 """Run the stages of a `CheckJob`, and report one `StageResult` for each."""
 
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -12,12 +12,12 @@ from ringrift.train.base.cuda import enable_tf32, is_out_of_memory
 from ringrift.train.base.gpus import is_gpu_full
 from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
-from ringrift.train.check.cases import list_cases
+from ringrift.train.check.cases import Case, list_cases
 from ringrift.train.check.hex_speed import time_hex_convolutions
 from ringrift.train.check.throughput import measure_stage
 from ringrift.train.check.workloads import RunJob, Workloads
 from ringrift.wire.check import STORED_STAGES, THROUGHPUT_STAGES, Cause, Stage, StageResult
-from ringrift.wire.job import CheckJob, CheckWorkload, Finished, Progress
+from ringrift.wire.job import CheckJob, CheckWorkload, Finished, JobSpec, Progress
 
 
 def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
@@ -33,6 +33,7 @@ def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
             bfloat16="bfloat16" in job.stages,
             report=context.emit,
             workload=job.workload or None,
+            worker_jobs=job.worker_jobs or None,
         )
         context.emit(result)
         if result.error:
@@ -47,11 +48,12 @@ def run_stage(
     bfloat16: bool = False,
     report: Callable[[Progress], None] = lambda _: None,
     workload: CheckWorkload | None = None,
+    worker_jobs: Mapping[str, JobSpec] | None = None,
 ) -> StageResult:
     """Run one stage.
 
     `bfloat16` is whether the `speed` stage may use that precision. `THROUGHPUT_STAGES` need a
-    `workload`.
+    `workload`, and the stage `variants` needs `worker_jobs`.
     """
     enable_tf32()
     try:
@@ -66,7 +68,9 @@ def run_stage(
         if stage == "hex_speed":
             return StageResult(stage, seconds=time_hex_convolutions())
         if stage == "variants":
-            _check_cases(run_job, report)
+            if worker_jobs is None:
+                raise ValueError(f"the stage {stage} needs the worker's jobs")
+            _check_cases(list(list_cases(worker_jobs)), run_job, report)
         elif stage in STORED_STAGES:
             with TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory:
                 answers = Workloads(run_job, Path(directory)).compute(stage)
@@ -82,10 +86,11 @@ def run_stage(
     return StageResult(stage)
 
 
-def _check_cases(run_job: RunJob, report: Callable[[Progress], None]) -> None:
+def _check_cases(
+    cases: Sequence[Case], run_job: RunJob, report: Callable[[Progress], None]
+) -> None:
     """Run every case, so that an accepted mismatch cannot hide a crash in a later case."""
     recordings = read_answers()
-    cases = list(list_cases())
     errors: list[str] = []
     for done, case in enumerate(cases):
         report(Progress(done, len(cases), "cases", None))

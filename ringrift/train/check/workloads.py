@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.builtin import DIRECTORY, ladder
+from ringrift.builtin import ladder
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
@@ -40,10 +40,7 @@ from ringrift.wire.job import (
 )
 
 ANCHOR: Final = Weights(ladder.MODEL_SHA256, str(ladder.MODEL_PATH))
-GAMES: Final = Weights(
-    "dd9d10fa30f928ffc9948cc1dd28b60ba95043c75305dfd4a41985ed5ae05641",
-    str(DIRECTORY / "anchors" / "known_games.shard"),
-)
+GAMES: Final = Weights(ladder.GAMES_SHA256, str(ladder.GAMES_PATH))
 """The input of the training job. It is stored, because self-play may differ between platforms."""
 _CONFIG: Final = ladder.MODEL_CONFIG
 _RUN_ID: Final = "c0ffee" + "0" * 26

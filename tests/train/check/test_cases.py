@@ -9,10 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.engine.config import BOARDS, CONFIGS, Config
+from ringrift.node.state.work import EvaluationWork
+from ringrift.node.worker.check_work import LONG_TRAINING_SAMPLES, build_worker_jobs
 from ringrift.train.check import stages
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
 from ringrift.train.check.cases import list_cases
 from ringrift.train.check.fingerprints import fingerprint
+from ringrift.train.data.loader import CHUNK_SAMPLES
 from ringrift.train.job import run_job
 from ringrift.wire.check import STORED_STAGES
 from ringrift.wire.job import Finished, GamesDone, JobSpec
@@ -31,6 +34,7 @@ def _run_on_the_cpu(tmp_path, monkeypatch):
 
 @pytest.mark.extended
 def test_cases_pass_despite_rounding_errors_and_cover_every_job() -> None:
+    worker_jobs = build_worker_jobs()
     runs: list[SimpleNamespace] = []
 
     def record(job, context) -> Finished:
@@ -40,9 +44,12 @@ def test_cases_pass_despite_rounding_errors_and_cover_every_job() -> None:
 
     reports = []
     with add_noise(seed=100, factor=0.1):
-        error = stages.run_stage("variants", record, report=reports.append).error
-    assert not error, "If this change is intended, run `python -m tools.record_known_answers`."
-    assert len(reports) == len(list(list_cases())), "A slow machine would seem to have stalled."
+        checked = stages.run_stage(
+            "variants", record, report=reports.append, worker_jobs=worker_jobs
+        )
+    assert not checked.error, "If this is intended, run `python -m tools.record_known_answers`."
+    cases = list(list_cases(worker_jobs))
+    assert len(reports) == len(cases), "A slow machine would seem to have stalled."
     for kind in get_args(JobSpec):
         jobs = [run.job for run in runs if isinstance(run.job, kind)]
         assert {job.config for job in jobs} == {config.name for config in CONFIGS}, kind
@@ -59,15 +66,15 @@ def test_cases_pass_despite_rounding_errors_and_cover_every_job() -> None:
 
 
 def test_every_case_has_its_own_stored_answers() -> None:
-    names = [case.name for case in list_cases()]
+    names = [case.name for case in list_cases(build_worker_jobs())]
     assert sorted([*names, *STORED_STAGES]) == sorted([*read_answers(), "variants"])
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("crashes", [False, True])
 def test_one_wrong_game_fails_its_case_without_hiding_a_crash(crashes: bool, monkeypatch) -> None:
-    cases = [it for it in list_cases() if it.subject == "panel task"][:2]
-    monkeypatch.setattr(stages, "list_cases", lambda: cases)
+    cases = [it for it in list_cases({}) if it.subject == "panel task"][:2]
+    monkeypatch.setattr(stages, "list_cases", lambda _: cases)
 
     def run_wrongly(job, context) -> Finished:
         if crashes and job.config == cases[1].config:
@@ -78,9 +85,24 @@ def test_one_wrong_game_fails_its_case_without_hiding_a_crash(crashes: bool, mon
             return Finished(replace(done, wins=(not done.wins[0], *done.wins[1:])))
         return finished
 
-    result = stages.run_stage("variants", run_wrongly)
+    result = stages.run_stage("variants", run_wrongly, worker_jobs={})
     assert result.cause == ("crash" if crashes else "wrong_answer")
     assert crashes or (result.error.startswith(cases[0].name) and "1 of 2 cases" in result.error)
+
+
+def test_long_training_reaches_a_third_chunk() -> None:
+    assert LONG_TRAINING_SAMPLES > 2 * CHUNK_SAMPLES
+
+
+@pytest.mark.extended
+def test_handler_that_swaps_the_budgets_fails_its_cases(monkeypatch) -> None:
+    budgets = EvaluationWork.budgets.fget
+    monkeypatch.setattr(EvaluationWork, "budgets", property(lambda work: budgets(work)[::-1]))
+    jobs = build_worker_jobs()
+    cases = [it for it in list_cases(jobs) if it.subject.endswith(("match item", "task item"))]
+    monkeypatch.setattr(stages, "list_cases", lambda _: cases)
+    result = stages.run_stage("variants", run_job, worker_jobs=jobs)
+    assert result.cause == "wrong_answer" and "2 of 2 cases" in result.error
 
 
 RESULT = {"files": ["a" * 64] * 2, "games": 2, "policy": np.arange(9.0), "loss": 0.0, "seconds": 1}
