@@ -57,8 +57,11 @@ CLOSE_TEST_GAMES = 1_000
 They prove a gain of about 30 Elo. The limit grows with the evidence that later tests need, so that
 they prove the same gain. A fixed limit would eventually allow no promotion but a clear lead's.
 """
-LARGE_BOARD_CLOSE_TEST_GAMES = 250
-"""A large board's games take over ten times as long, so 1,000 could hold a title for an hour."""
+LARGE_BOARD_CLOSE_TEST_GAMES = 500
+"""A large board's games take over ten times as long, so 1,000 could hold a title for an hour.
+
+With fewer than 500, the tests of a +50 Elo model would often yield just before their verdict.
+"""
 
 
 def compute_close_test_games(state: ClusterState, challenge: Challenge) -> float:

@@ -116,7 +116,7 @@ def test_close_test_yields_to_a_newer_model_after_a_bounded_number_of_games(ledg
     assert list_tested(ledger) == [newer if yields else model]
 
 
-@pytest.mark.parametrize(("config", "games"), [("square8_4p", 1_000), ("square19_2p", 250)])
+@pytest.mark.parametrize(("config", "games"), [("square8_4p", 1_000), ("square19_2p", 500)])
 def test_close_test_on_a_large_board_yields_sooner(ledger, config, games):
     ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
     model = ledger.state.models.rows[ledger.publish(6, config=config)]
