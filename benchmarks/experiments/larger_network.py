@@ -24,6 +24,7 @@ from ringrift import Game, Model, builtin, load_model, read_shard
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import Level
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.network import initial_network
@@ -101,13 +102,16 @@ def train(
 
 
 def list_decisions(shard: Weights) -> list[Game]:
-    """Return the positions with a choice in the first games of a shard."""
+    """Return the positions with a choice in the first games of a shard.
+
+    The first turn is left out, because it has its own costly search, and matches start after it.
+    """
     header, records = read_shard(shard.path)
     positions: list[Game] = []
     for record in records[:TIMED_GAMES]:
         game = Game.new(header.config, swap=header.swap)
         for move in record.moves:
-            if game.count_legal() > 1:
+            if game.count_legal() > 1 and not is_first_turn(game.tables, game.row):
                 positions.append(game.copy())
             game.play(move)
     return positions

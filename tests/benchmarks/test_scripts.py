@@ -30,6 +30,7 @@ SMALL_RUNS = {
     "quorum": "transfer --times 1",
     "serve": "--positions 2 --games 2 --requests 10",
     "serve_safety": "--games 2",
+    "serving_costs": "hex8_2p --positions 1",
     "simulator_costs": "hex8_2p --scale 0.2",
     "state_size": "--scale 0.01",
     "tactics": "hex8_2p --wins 2",
