@@ -44,7 +44,7 @@ PARAMETERS: Final[dict[Preset, int]] = {
 """Approximate parameter counts, which vary slightly with the game configuration."""
 SERVING_COSTS: Final[dict[Preset | None, float]] = {
     "scout": 1.0,
-    "scout64": 2.0,
+    "scout64": 3.0,
     "tiny": 1.25,
     "tiny64": 2.0,
     "v2": 8.0,

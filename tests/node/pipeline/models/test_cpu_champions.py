@@ -179,7 +179,7 @@ def list_budgets(cluster, candidate):
 
 @pytest.mark.parametrize(
     ("network", "expected"),
-    [("scout", 8), ("scout64", EqualTime(128, 256)), ("v2", EqualTime(32, 256))],
+    [("scout", 8), ("scout64", EqualTime(85, 256)), ("v2", EqualTime(32, 256))],
 )
 def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, expected):
     cluster = Cluster()
