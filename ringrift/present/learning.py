@@ -90,8 +90,9 @@ def summarize_learning(status: StatusView) -> list[str]:
 def summarize_conclusive_trends(status: StatusView) -> list[str]:
     """Count the configurations that are improving, flat or getting worse."""
     verdicts = Counter(config.learning for config in status.configs if not config.removed)
+    counted = VERDICTS | {"no_gain": f"with {VERDICTS['no_gain']}"}
     return [
-        VERDICTS[verdict] if verdicts.total() == 1 else f"{count} {VERDICTS[verdict]}"
+        VERDICTS[verdict] if verdicts.total() == 1 else f"{count} {counted[verdict]}"
         for verdict in ("worse", "no_gain", "improving")
         if (count := verdicts[verdict])
     ]
