@@ -206,7 +206,7 @@ def test_faster_candidate_gets_the_larger_budget():
     cluster.settings = replace(cluster.settings, network="scout")
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 128)}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 85)}
 
 
 @pytest.mark.compatibility
