@@ -102,7 +102,7 @@ class _Arena:
         self._job, self._context, self._load = job, context, load
         self._seed, self._started = derive_seed(job.seed or job.run_id, "match"), context.clock()
         self._model_players: list[NetworkPlayer] = []
-        self._concurrent_games = _SERVER_CONCURRENCY
+        self._concurrent_games = 1
         candidate = self._create_player(job.candidate, job.simulations)
         named = _resolve_opponent(job)
         opponent = (
@@ -197,7 +197,8 @@ class _Arena:
         slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
         evaluator = self._load(weights, slots)
         concurrent_games = _choose_concurrency(self._job.config, evaluator)
-        self._concurrent_games = min(self._concurrent_games, concurrent_games)
+        # With a CPU opponent's limit, a GPU model would wait for the server with tiny batches.
+        self._concurrent_games = max(self._concurrent_games, concurrent_games)
         # Each slot has a search tree, which takes megabytes on a large board.
         slots = min(slots, concurrent_games)
         player = match_player(self.tables, evaluator, simulations, slots=slots)

@@ -1,6 +1,7 @@
 """Evaluation jobs: fixed-length, split, reversed and sequential matches."""
 
 import itertools
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,6 +10,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
 from ringrift.train.base.context import JobContext
+from ringrift.train.games import evaluation
 from ringrift.train.games.evaluation import run_evaluation
 from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import even_utility
@@ -223,3 +225,13 @@ def test_each_model_searches_with_its_own_budget(instead, opponent_simulations, 
     instead(match_player, create)
     run(stop_after=0, opponent=MODEL, opponent_simulations=opponent_simulations)
     assert budgets == expected
+
+
+@pytest.mark.parametrize("limits", [(8, 2), (2, 8)])
+def test_match_is_as_concurrent_as_its_faster_backend_needs(limits, monkeypatch):
+    expected = run_to_completion(opponent=MODEL, openings=3)
+    play = Mock(wraps=play_match)
+    monkeypatch.setattr(evaluation, "play_match", play)
+    monkeypatch.setattr(evaluation, "_choose_concurrency", Mock(side_effect=limits))
+    assert run_to_completion(opponent=MODEL, openings=3).finals == expected.finals
+    assert play.call_args.kwargs["concurrent_games"] == 8

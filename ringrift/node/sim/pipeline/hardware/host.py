@@ -34,7 +34,6 @@ from ringrift.node.state.work import (
 from ringrift.node.worker.admission import Slots, compute_cost_ms
 from ringrift.node.worker.kinds.training import MAX_TRAINING_S
 from ringrift.node.worker.sample_cache import list_training_configs
-from ringrift.train.base.boards import is_large_board
 from ringrift.wire.job import MAX_SHARD_CHOICES, MAX_SHARD_S
 from ringrift.wire.presets import TRAINING_FLOPS_FACTOR
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -42,8 +41,7 @@ from ringrift.wire.work_kinds import WORK_KINDS
 SELFPLAY_POSITIONS: Final = 128
 """The games that a self-play job has in progress on the inference server."""
 MATCH_POSITIONS: Final = 256
-MIXED_MATCH_POSITIONS: Final = {False: 32, True: 8}
-"""The same for a match, and for one in which a CPU model plays, by whether the board is large."""
+"""The same for a match."""
 FILE_REQUEST_S: Final = 0.015
 SUBSTEPS: Final = 2
 
@@ -219,10 +217,8 @@ class Host(Worker):
         large = [name for name in (work.candidate, work.opponent) if self._is_gpu_model(name)]
         if not large:
             return Progress(self._build_inference(config, None, 0), size, wait_s)
-        is_mixed = len(large) == 1 and opponent is not None
-        limit = MIXED_MATCH_POSITIONS[is_large_board(config)] if is_mixed else MATCH_POSITIONS
         # The players take turns, and a match's last games run alone.
-        positions = max(1, min(games, limit) // 3)
+        positions = max(1, min(games, MATCH_POSITIONS) // 3)
         demand = self._build_inference(config, large[0], positions)._replace(is_urgent=True)
         return Progress(demand, size * len(large) / 2, wait_s)
 
