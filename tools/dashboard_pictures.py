@@ -115,6 +115,10 @@ def await_status(data: Path, goal: str, is_reached: Callable[[StatusView], bool]
     sys.exit(f"Timed out waiting for {goal}. See the log files in {data.parent}.")
 
 
+def is_playing(status: StatusView) -> bool:
+    return status.problems == () and any(it.current_games_per_s for it in status.configs)
+
+
 def start_cluster(directory: Path, stack: ExitStack) -> dict[str, subprocess.Popen[bytes]]:
     """Start the voters. The first run also creates the cluster, with a second signer."""
     first = directory / FIRST
@@ -155,7 +159,7 @@ def main() -> None:
     with ExitStack() as stack:
         nodes = start_cluster(directory, stack)
         time.sleep(60 * options.minutes)
-        await_status(first, "a healthy cluster", lambda status: status.problems == ())
+        await_status(first, "a healthy cluster that plays games", is_playing)
         save_pictures(first, HEALTHY_PICTURES, options.out)
         with request_to_join(directory / JOINING):
             await_status(first, "the join request", lambda status: bool(status.join_requests))
