@@ -5,18 +5,20 @@ from typing import Final
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.evaluation.budget import may_start_match
-from ringrift.node.pipeline.evaluation.candidates import compute_close_test_games
 from ringrift.node.pipeline.evaluation.challenges import list_queues
-from ringrift.node.pipeline.evaluation.matches import Challenge
+from ringrift.node.pipeline.evaluation.matches import Challenge, build_title_test, choose_test
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.train.stats.promotion import promotion_test
 from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView
 
 BUDGET_CHECK_INTERVAL_S: Final = 10.0
+FIRST_TEST_GAMES: Final = 1_000
+"""The games in which a holder's first test proves the smallest lead that keeps it running."""
 
 
 class BudgetTracker:
@@ -76,7 +78,9 @@ def _count_games_left(state: ClusterState, challenge: Challenge) -> int | None:
         return None
     played = challenge.model.matches.get(challenge.holder)
     games = 0 if played is None else Score(played.histogram).games
-    left = math.ceil(compute_close_test_games(state, challenge)) - games
+    first = promotion_test(1, choose_test(state))
+    strictness = build_title_test(state, challenge).accepts_at / first.accepts_at
+    left = math.ceil(FIRST_TEST_GAMES * strictness) - games
     return left if left > 0 else None
 
 

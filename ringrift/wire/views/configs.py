@@ -90,7 +90,7 @@ class PromotionTestView(View, frozen=True):
         state: What its promotion test is doing. `budget` means that matches have used
             `pipeline.evaluation_share`, and `behind` that an older candidate is being tested.
         text: The state as a phrase that follows the model's name.
-        games_left: The games until a close test yields to a newer model. Most tests end sooner.
+        games_left: The games until the test would prove a lead of 30 Elo. Most tests end sooner.
             None without an opponent, behind another test, or beyond that limit.
     """
 

@@ -62,16 +62,23 @@ def is_likely_winner(state: ClusterState, challenge: Challenge, ratings: Ratings
     model, _, opponent = challenge
     if opponent is None and HEURISTIC in model.matches:
         return True
-    played = model.matches.get(opponent or "")
-    if played is None:
+    if opponent not in model.matches:
         return model.imported is not UNSET or _leads_in_ratings(state, challenge, ratings)
+    return has_lead(state, challenge, CLEAR_LEAD_ELO)
+
+
+def has_lead(state: ClusterState, challenge: Challenge, elo: float) -> bool:
+    """Return whether a candidate leads the holder by `elo` in the games of its test."""
+    model, _, opponent = challenge
+    if (played := model.matches.get(opponent or "")) is None:
+        return False
     histogram = played.histogram
     if (panel := state.panels.find_open(model.sha256)) is not None:
         evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
         # One liar could otherwise keep an equal candidate ahead, and spend hours of the budget.
         if evidence.disputed and (reports := list_counted(evidence, opponent)):
             histogram = find_median_report(reports).histogram
-    return rules.leads_by(histogram, CLEAR_LEAD_ELO)
+    return rules.leads_by(histogram, elo)
 
 
 def _leads_in_ratings(state: ClusterState, challenge: Challenge, ratings: Ratings) -> bool:

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.evaluation.budget import is_likely_winner
+from ringrift.node.pipeline.evaluation.budget import has_lead, is_likely_winner
 from ringrift.node.pipeline.evaluation.challenges import (
     find_challenge,
     has_conflicting_games,
@@ -24,9 +24,7 @@ from ringrift.node.pipeline.evaluation.challenges import (
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import (
     Challenge,
-    build_title_test,
     build_undecided_verdict,
-    choose_test,
     list_promotion_matches,
 )
 from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
@@ -43,33 +41,18 @@ from ringrift.node.state.commands import (
     StartTest,
 )
 from ringrift.node.state.models import Model, Verdict
-from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.promotion import promotion_test
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 NAME = "evaluation"
-CLOSE_TEST_GAMES = 1_000
-"""The games after which a holder's first test yields to a newer model, unless it leads clearly.
+CLOSE_TEST_GAMES = 300
+PROMISING_LEAD_ELO = 30.0
+"""After that many games, a test yields to a newer model unless its candidate keeps this lead.
 
-They prove a gain of about 30 Elo. The limit grows with the evidence that later tests need, so that
-they prove the same gain. A fixed limit would eventually allow no promotion but a clear lead's.
+A fixed length would spend most of the budget on even candidates. It would also stop promotions,
+because a holder's later tests need more games to prove the same lead.
 """
-LARGE_BOARD_CLOSE_TEST_GAMES = 500
-"""A large board's games take over ten times as long, so 1,000 could hold a title for an hour.
-
-With fewer than 500, the tests of a +50 Elo model would often yield just before their verdict.
-"""
-
-
-def compute_close_test_games(state: ClusterState, challenge: Challenge) -> float:
-    """Return the games after which a test yields to a newer model, unless it leads clearly."""
-    is_large = is_large_board(challenge.model.config)
-    games = LARGE_BOARD_CLOSE_TEST_GAMES if is_large else CLOSE_TEST_GAMES
-    first = promotion_test(1, choose_test(state))
-    return games * (build_title_test(state, challenge).accepts_at / first.accepts_at)
 
 
 class EvidenceSource(Protocol):
@@ -200,8 +183,8 @@ class Candidates:
         games = self._choose_source(current).count_undecided_games()
         if not games or is_likely_winner(state, current, ratings):
             return None
-        has_favorite = any(is_likely_winner(state, it, ratings) for it in newer)
-        if games >= compute_close_test_games(state, current) or has_favorite:
+        is_close = games >= CLOSE_TEST_GAMES and not has_lead(state, current, PROMISING_LEAD_ELO)
+        if is_close or any(is_likely_winner(state, it, ratings) for it in newer):
             return f"{reason} after {games} games"
         return None
 

@@ -8,11 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.evaluation import candidates
-from ringrift.node.pipeline.evaluation.candidates import (
-    CLOSE_TEST_GAMES,
-    LARGE_BOARD_CLOSE_TEST_GAMES,
-    compute_close_test_games,
-)
+from ringrift.node.pipeline.evaluation.candidates import CLOSE_TEST_GAMES
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import build_title_test
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -107,20 +103,13 @@ def test_record_of_a_test_is_retired_with_its_model(ledger):
     assert not ledger.state.models.title_tests
 
 
-@pytest.mark.parametrize(("games", "yields"), [(CLOSE_TEST_GAMES - 40, False), (1_000, True)])
+@pytest.mark.parametrize(("games", "yields"), [(CLOSE_TEST_GAMES - 40, False), (300, True)])
 def test_close_test_yields_to_a_newer_model_after_a_bounded_number_of_games(ledger, games, yields):
     model = ledger.publish(6)
     play_closely(ledger, model, games)
     assert list_tested(ledger) == [model]
     newer = ledger.publish(7, games=10**6)
     assert list_tested(ledger) == [newer if yields else model]
-
-
-@pytest.mark.parametrize(("config", "games"), [("square8_4p", 1_000), ("square19_2p", 500)])
-def test_close_test_on_a_large_board_yields_sooner(ledger, config, games):
-    ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
-    model = ledger.state.models.rows[ledger.publish(6, config=config)]
-    assert compute_close_test_games(ledger.state, find_challenge(ledger.state, model)) == games
 
 
 def test_clear_lead_is_not_superseded(ledger, monkeypatch):
@@ -131,13 +120,13 @@ def test_clear_lead_is_not_superseded(ledger, monkeypatch):
     assert list_tested(ledger) == [model]
 
 
-@pytest.mark.parametrize(("games", "yields"), [(2_400, False), (2_800, True)])
-def test_tenth_test_of_a_holder_may_last_longer(ledger, games, yields):
+@pytest.mark.parametrize(("won", "yields"), [(170, False), (150, True)], ids=["+35", "+21"])
+def test_promising_candidate_keeps_its_test_as_long_as_it_needs(ledger, won, yields):
     for number in range(10, 19):
         ledger.record(ledger.publish(number), CHAMPION, *EVEN)
         reject(ledger, sha(number))
     model = ledger.publish(6)
-    play_closely(ledger, model, games)
+    ledger.record(model, CHAMPION, 120, 380 - won, won)
     newer = ledger.publish(7)
     assert list_tested(ledger) == [newer if yields else model]
 
@@ -301,15 +290,6 @@ def test_run_that_gains_20_elo_per_doubling_keeps_promoting(seed):
     champions = run_candidates(seed, elos, games_per_model=400)
     assert max(elo - champion for elo, champion in zip(elos, champions, strict=True)) < 50
     assert len(set(champions)) > 3
-
-
-@pytest.mark.extended
-def test_large_board_limit_keeps_promoting(monkeypatch):
-    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", LARGE_BOARD_CLOSE_TEST_GAMES)
-    elos = [20 * math.log2(1 + number / 4) for number in range(1, 253)]
-    champions = run_candidates(0, elos, games_per_model=200)
-    assert max(elo - champion for elo, champion in zip(elos, champions, strict=True)) < 75
-    assert len(set(champions)) > 2
 
 
 @pytest.mark.slow
