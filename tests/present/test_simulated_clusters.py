@@ -173,7 +173,8 @@ def check_estimates(samples: list[Sample]) -> tuple[list[bool], list[bool]]:
     [
         (FLEET, True),
         ("cpu:2", False),
-        ("cpu:2,hex8_2p,square19_2p", True),
+        ("cpu:2,hex8_2p,square19_2p", False),
+        ("cpu:4,hex8_2p,square19_2p", True),
     ],
 )
 def test_estimates_hold(fleet, has_times):

@@ -32,10 +32,12 @@ def find_next_step(state: ClusterState, config: ConfigView, now_ms: int) -> Next
 
 
 def _configs_take_turns(state: ClusterState) -> bool:
-    """Return whether there are fewer slots than configurations, whose next turn is then unknown."""
+    """Return whether the configurations lack a slot each, so that their next turn is unknown."""
     boots = (row.boot_record for row in state.members.nodes() if row.is_schedulable)
     slots = sum(it.abilities.slots for it in boots if it and "selfplay" in it.abilities.kinds)
-    return slots < sum(map(state.configs.is_active, state.configs.rows))
+    configs = sum(map(state.configs.is_active, state.configs.rows))
+    # Without a spare slot, one configuration's matches and training displace another's games.
+    return slots < (configs + 1 if configs > 1 else 1)
 
 
 def _measure_games_per_s(state: ClusterState, config: str, now_ms: int) -> float | None:
