@@ -19,6 +19,7 @@ from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.panel.verdict import find_median_report
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM
+from ringrift.train.stats.scores import Score
 from ringrift.wire.views import RatingView
 
 DISCOUNT_FACTOR = 4
@@ -29,6 +30,12 @@ larger share instead would have to be repaid afterwards, and stop all tests for 
 """
 CLEAR_LEAD_ELO = 50.0
 """A lead that a few hundred games prove. An equal candidate rarely keeps it for a hundred."""
+CLOSE_TEST_GAMES = 300
+PROMISING_LEAD_ELO = 30.0
+"""After that many games this lead is enough, and a candidate without it yields to a newer model.
+
+A fixed length would stop promotions, because a holder's later tests need more games.
+"""
 RATING_FRACTION = 0.75
 """The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
 
@@ -62,17 +69,10 @@ def is_likely_winner(state: ClusterState, challenge: Challenge, ratings: Ratings
     model, _, opponent = challenge
     if opponent is None and HEURISTIC in model.matches:
         return True
-    if opponent not in model.matches:
-        return model.imported is not UNSET or _leads_in_ratings(state, challenge, ratings)
-    return has_lead(state, challenge, CLEAR_LEAD_ELO)
-
-
-def has_lead(state: ClusterState, challenge: Challenge, elo: float) -> bool:
-    """Return whether a candidate leads the holder by `elo` in the games of its test."""
-    model, _, opponent = challenge
     if (played := model.matches.get(opponent or "")) is None:
-        return False
+        return model.imported is not UNSET or _leads_in_ratings(state, challenge, ratings)
     histogram = played.histogram
+    elo = PROMISING_LEAD_ELO if Score(histogram).games >= CLOSE_TEST_GAMES else CLEAR_LEAD_ELO
     if (panel := state.panels.find_open(model.sha256)) is not None:
         evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
         # One liar could otherwise keep an equal candidate ahead, and spend hours of the budget.

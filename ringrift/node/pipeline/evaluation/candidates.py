@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.evaluation.budget import has_lead, is_likely_winner
+from ringrift.node.pipeline.evaluation.budget import CLOSE_TEST_GAMES, is_likely_winner
 from ringrift.node.pipeline.evaluation.challenges import (
     find_challenge,
     has_conflicting_games,
@@ -46,13 +46,6 @@ from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 NAME = "evaluation"
-CLOSE_TEST_GAMES = 300
-PROMISING_LEAD_ELO = 30.0
-"""After that many games, a test yields to a newer model unless its candidate keeps this lead.
-
-A fixed length would spend most of the budget on even candidates. It would also stop promotions,
-because a holder's later tests need more games to prove the same lead.
-"""
 
 
 class EvidenceSource(Protocol):
@@ -183,8 +176,7 @@ class Candidates:
         games = self._choose_source(current).count_undecided_games()
         if not games or is_likely_winner(state, current, ratings):
             return None
-        is_close = games >= CLOSE_TEST_GAMES and not has_lead(state, current, PROMISING_LEAD_ELO)
-        if is_close or any(is_likely_winner(state, it, ratings) for it in newer):
+        if games >= CLOSE_TEST_GAMES or any(is_likely_winner(state, it, ratings) for it in newer):
             return f"{reason} after {games} games"
         return None
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.evaluation import candidates
-from ringrift.node.pipeline.evaluation.candidates import CLOSE_TEST_GAMES
+from ringrift.node.pipeline.evaluation.budget import CLOSE_TEST_GAMES
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import build_title_test
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -129,6 +129,13 @@ def test_promising_candidate_keeps_its_test_as_long_as_it_needs(ledger, won, yie
     ledger.record(model, CHAMPION, 120, 380 - won, won)
     newer = ledger.publish(7)
     assert list_tested(ledger) == [newer if yields else model]
+
+
+@pytest.mark.parametrize(("drawn", "waits"), [(55, True), (57, False)], ids=["298", "302"])
+def test_promising_lead_needs_no_budget_after_enough_games(ledger, drawn, waits):
+    model = ledger.publish(6)
+    ledger.record(model, CHAMPION, 39, drawn, 55)  # About 37 Elo.
+    assert list_tested(ledger, SPENT) == ([] if waits else [model])
 
 
 def test_error_budget_counts_the_newer_models_that_were_tested_first(ledger):
