@@ -20,7 +20,12 @@ from ringrift.node.pipeline.evaluation.matches import EQUAL_TIME_SIMULATIONS
 from ringrift.player.first_turn import is_first_turn
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
-from ringrift.wire.presets import LOOKAHEAD_PRESETS, LOOKAHEAD_TRUNKS, SERVING_COSTS
+from ringrift.wire.presets import (
+    LOOKAHEAD_PRESETS,
+    LOOKAHEAD_TRUNKS,
+    SERVABLE_PRESETS,
+    SERVING_COSTS,
+)
 
 
 def create_model(config: Config, preset: str, directory: Path) -> Model:
@@ -62,16 +67,17 @@ def measure_costs(models: dict[str, Model], positions: list[Game]) -> dict[str, 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("configs", nargs="*", default=["hex8_2p", "square8_2p"])
+    parser.add_argument("configs", nargs="*", default=[f"{board}_2p" for board in SERVING_COSTS])
     parser.add_argument("--positions", type=int, default=20)
     options = parser.parse_args()
     torch.set_num_threads(1)
     for config in map(Config.parse, options.configs):
         with tempfile.TemporaryDirectory() as directory:
-            models = {it: create_model(config, it, Path(directory)) for it in SERVING_COSTS}
+            models = {it: create_model(config, it, Path(directory)) for it in SERVABLE_PRESETS}
             costs = measure_costs(models, sample_positions(config, options.positions))
         for preset, cost in costs.items():
-            print(f"{config.name} {preset}: {cost:.2f}, charged as {SERVING_COSTS[preset]:g}")
+            charged = SERVING_COSTS[config.board][preset]
+            print(f"{config.name} {preset}: {cost:.2f}, charged as {charged:g}", flush=True)
 
 
 if __name__ == "__main__":

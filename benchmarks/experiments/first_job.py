@@ -103,7 +103,7 @@ def main() -> None:
     except (OSError, WeightsError) as error:
         parser.error(str(error))
     if not info.architecture.outlook:
-        parser.error(f"{options.model} cannot be transferred: expected a scout or scout64 model")
+        parser.error(f"{options.model} cannot be transferred: expected a scout preset")
     retain_freed_memory()
 
     print("| Configuration | Training games | Match games | Score [95% interval] | CPU seconds |")

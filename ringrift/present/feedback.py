@@ -11,7 +11,7 @@ from ringrift.wire.views import FeedbackView
 from ringrift.wire.views.models import STANDARD_ERRORS_95
 
 _ADJUSTMENT_LABELS: Final = {"sample_reuse": "reuse", "learning_rate": "LR", "batch_size": "batch"}
-_SWITCH_EFFECTS: Final = {"regression": "train from the champion", "growth": "use a larger network"}
+_SWITCH_EFFECTS: Final = {"regression": "train from the champion", "growth": "try a larger network"}
 """The effects of the loops whose factor is a switch, where 0 means that the loop acts."""
 
 
@@ -66,8 +66,8 @@ def describe_signal(view: FeedbackView) -> str:
         case "regression":
             even = 100 / count_players(view.config)
             return f"latest model scores {even - signal:.0f} %"
-        case "growth":
-            return f"{signal:.1f}× games, no promotion"
+        case "growth" if view.cause:  # Earlier releases report another signal, without a cause.
+            return f"{view.cause} in {text.abbreviate(signal)} games"
         case _:
             return f"{signal:.1f} {view.unit}"
 

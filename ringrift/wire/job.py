@@ -67,7 +67,18 @@ class _Job(msgspec.Struct, frozen=True, tag_field="kind", forbid_unknown_fields=
 
 
 Preset = Literal[
-    "scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy", "v5-heavy-large"
+    "scout",
+    "scout32",
+    "scout48",
+    "scout64",
+    "tiny",
+    "tiny64",
+    "v2",
+    "v3",
+    "v4",
+    "v5",
+    "v5-heavy",
+    "v5-heavy-large",
 ]
 """A named network architecture. See docs/reference/networks.md for their sizes."""
 

@@ -6,6 +6,8 @@ from ringrift.wire.job import Preset
 
 TRUNKS: Final[dict[Preset, str]] = {
     "scout": "2 × 32, outlook",
+    "scout32": "4 × 32, outlook",
+    "scout48": "4 × 48, outlook",
     "scout64": "4 × 64, outlook",
     "tiny": "4 × 48",
     "tiny64": "4 × 64",
@@ -18,7 +20,11 @@ TRUNKS: Final[dict[Preset, str]] = {
 }
 """Each preset's architecture name, as stored with models and shown by `GET /models`."""
 
-LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
+GROWTH_STEPS: Final[tuple[Preset, ...]] = ("scout", "scout32", "scout48", "scout64")
+"""The sizes through which the served network grows. Each can copy the previous one's weights."""
+INTERMEDIATE_PRESETS: Final[frozenset[Preset]] = frozenset({"scout32", "scout48"})
+"""Presets that nodes before state format 18 cannot decode."""
+LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset(GROWTH_STEPS)
 CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "tiny64"})
 """Presets that are too small to benefit from a GPU."""
 LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
@@ -31,6 +37,8 @@ LOOKAHEAD_TRUNKS: Final[dict[Preset, str]] = {
 """Architecture names of the presets that start with lookahead features since state format 13."""
 PARAMETERS: Final[dict[Preset, int]] = {
     "scout": 40_000,
+    "scout32": 70_000,
+    "scout48": 145_000,
     "scout64": 250_000,
     "tiny": 160_000,
     "tiny64": 270_000,
@@ -42,14 +50,18 @@ PARAMETERS: Final[dict[Preset, int]] = {
     "v5-heavy-large": 15_900_000,
 }
 """Approximate parameter counts, which vary slightly with the game configuration."""
-SERVING_COSTS: Final[dict[Preset | None, float]] = {
-    "scout": 1.0,
-    "scout64": 3.0,
-    "tiny": 1.25,
-    "tiny64": 2.0,
-    "v2": 8.0,
+SERVABLE_PRESETS: Final[tuple[Preset, ...]] = (*GROWTH_STEPS, "tiny", "tiny64", "v2")
+"""Presets that are fast enough for the CPU title."""
+SERVING_COSTS: Final[dict[str, dict[Preset | None, float]]] = {
+    board: dict(zip(SERVABLE_PRESETS, costs, strict=True))
+    for board, costs in {
+        "hex8": (1.0, 1.45, 2.0, 2.8, 2.05, 2.9, 17.5),
+        "square8": (1.0, 1.15, 1.3, 1.95, 0.9, 1.3, 7.4),
+        "square19": (1.0, 1.2, 1.6, 2.35, 1.45, 2.8, 7.7),
+        "hexagonal": (1.0, 1.15, 1.5, 2.15, 1.4, 1.9, 5.85),
+    }.items()
 }
-"""The CPU time of an unbatched simulation relative to `scout`, for the presets that CPUs can serve.
+"""The CPU time of an unbatched simulation relative to `scout`, from `benchmarks.serving_costs`.
 
 The costs are fixed, because a panel's members must play the same games on different hardware.
 """
@@ -72,10 +84,11 @@ def find_preset(architecture: str | None) -> Preset | None:
     return _PRESET_BY_ARCHITECTURE.get(architecture or "")
 
 
-def estimate_serving_cost(architecture: str | None, size_bytes: int) -> float:
+def estimate_serving_cost(config: str, architecture: str | None, size_bytes: int) -> float:
     """Return an entry of `SERVING_COSTS`, or scale that of `v2` by the size of the weights."""
-    scaled = max(1, round(SERVING_COSTS["v2"] * size_bytes / (4 * PARAMETERS["v2"])))
-    return SERVING_COSTS.get(find_preset(architecture), scaled)
+    costs = SERVING_COSTS[config.partition("_")[0]]
+    scaled = max(1, round(costs["v2"] * size_bytes / (4 * PARAMETERS["v2"])))
+    return costs.get(find_preset(architecture), scaled)
 
 
 def describe_architecture(architecture: str | None) -> str:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from ringrift.node.api.references import resolve_config, resolve_prefix
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.pipeline.cluster.tracks import architecture_name
 from ringrift.node.pipeline.models.seeding import (
     build_transfer_item,
     choose_source,
@@ -77,5 +77,5 @@ def _check_source(config: str, source: Model) -> None:
         raise RequestError(
             409,
             f"Model {source.sha256[:12]} ({architecture_name(source)}) has weights that depend on "
-            "its board. Only scout and scout64 models can be transferred",
+            "its board. Only models of the scout presets can be transferred",
         )

@@ -19,7 +19,7 @@ from ringrift.node.runtime.settings import Settings, SettingsError, validate_set
 from ringrift.node.state import commands
 from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.presets import LOOKAHEAD_PRESETS
+from ringrift.wire.presets import INTERMEDIATE_PRESETS, LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
@@ -102,6 +102,13 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         required["pipeline.network"] = Features.training_tracks
     elif wanted.pipeline.network in LOOKAHEAD_PRESETS:
         required["pipeline.network"] = Features.small_board_lookahead
+    for name, presets in (
+        ("pipeline.network", [wanted.pipeline.network]),
+        ("pipeline.gpu_network", [wanted.pipeline.gpu_network]),
+        ("pipeline.extra_networks", wanted.pipeline.extra_networks),
+    ):
+        if not INTERMEDIATE_PRESETS.isdisjoint(presets):
+            required[name] = Features.growth_trials
     if wanted.pipeline.searches:
         required["pipeline.searches"] = Features.search_tuning
     if wanted.pipeline.feedback_growth:

@@ -187,6 +187,9 @@ STORED_TITLES = 18
 INHERITED_WEIGHTS = 18
 """A training job with a parent and a preset starts that architecture from the parent."""
 
+GROWTH_TRIALS = 18
+"""Adds the presets `scout32` and `scout48`, and the growth track."""
+
 NEWEST = 18
 """The newest format that this version supports."""
 

@@ -85,7 +85,9 @@ def total_item_limit(state_format: int) -> int:
 
 
 Track = Annotated[str, msgspec.Meta(min_length=1, max_length=32)]
-MAIN_TRACK, GPU_TRACK = "", "gpu"
+MAIN_TRACK = ""
+GPU_TRACK = "gpu"
+GROWTH_TRACK = "growth"
 """Names of the built-in training tracks. See `pipeline.tracks`."""
 
 TRAINING_PRIORITY = 100

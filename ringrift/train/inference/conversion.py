@@ -72,8 +72,7 @@ def upgrade_lookahead(network: Network, version: LookaheadVersion) -> Network:
 def _check_transferable(architecture: Architecture) -> None:
     if not architecture.outlook or architecture.attention or architecture.stem != 1:
         raise TransferError(
-            "This model's weights depend on its board. Only scout and scout64 models can be "
-            "transferred."
+            "This model's weights depend on its board. Only the scout presets can be transferred."
         )
 
 

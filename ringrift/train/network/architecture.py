@@ -29,6 +29,8 @@ _V5: Preset = {
 
 PRESETS: Mapping[str, Preset] = {
     "scout": {**_SCOUT, "blocks": 2, "channels": 32},
+    "scout32": {**_SCOUT, "blocks": 4, "channels": 32},
+    "scout48": {**_SCOUT, "blocks": 4, "channels": 48},
     "scout64": {**_SCOUT, "blocks": 4, "channels": 64},
     "tiny": {"blocks": 4, "channels": 48, "squeeze": 4},
     "tiny64": {"blocks": 4, "channels": 64, "squeeze": 4},

@@ -21,7 +21,7 @@ _TITLES: Final = {
     "promotion": "promotion → curriculum",
     "regression": "regression → curriculum",
     "exploration": "anomaly → exploration",
-    "growth": "plateau → network size",
+    "growth": "games → network size",
 }
 
 

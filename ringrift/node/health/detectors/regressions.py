@@ -7,8 +7,7 @@ from typing import Final
 
 from ringrift.base.format import join_names
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
-from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, iter_track
 from ringrift.node.pipeline.models.parents import MAX_LINEAGE_MODELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState

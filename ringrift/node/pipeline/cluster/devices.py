@@ -11,6 +11,7 @@ from ringrift.node.state.work import GPU_TRACK, Kind, Needs, TrainingWork
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import (
     GPU_ONLY_PRESETS,
+    INTERMEDIATE_PRESETS,
     LARGE_MODEL_BYTES,
     LOOKAHEAD_BOARDS,
     LOOKAHEAD_PRESETS,
@@ -24,6 +25,8 @@ def can_start_preset(
     state: ClusterState, config: str, preset: Preset, unreachable: AbstractSet[str]
 ) -> bool:
     """Return whether the main track can switch to a preset with the reachable nodes."""
+    if preset in INTERMEDIATE_PRESETS:
+        return state.features.growth_trials
     if preset in LOOKAHEAD_PRESETS:
         return state.features.has(get_lookahead_feature(config))
     if preset not in GPU_ONLY_PRESETS:

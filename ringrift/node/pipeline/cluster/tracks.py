@@ -2,6 +2,7 @@
 
 - The main track is the model that CPUs train and play. `pipeline.network` selects its architecture.
 - The GPU track is a larger model that is trained while a GPU node is available.
+- The growth track tries a slightly larger CPU model from time to time (see `models.growth`).
 - Each preset in `pipeline.extra_networks` has a track with the preset's name.
 
 All tracks compete for the same titles. Before state format 13 there is only the main track.
@@ -16,11 +17,22 @@ from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK, Item, training_track
+from ringrift.node.state.titles import CPU_CHAMPION, get_title
+from ringrift.node.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK, Item, training_track
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import GPU_ONLY_PRESETS, SERVING_COSTS, find_preset
+from ringrift.wire.presets import GPU_ONLY_PRESETS, SERVABLE_PRESETS, find_preset
 
 DEFAULT_GPU_PRESET: Final[Preset] = "v3"
+
+
+def architecture_name(model: Model) -> str | None:
+    """Return a model's architecture, or None for imports and models from older versions."""
+    return model.provenance.architecture or None
+
+
+def architectures_differ(one: Model, other: Model) -> bool:
+    """Return whether two models are known to have different architectures."""
+    return len({architecture_name(one), architecture_name(other)} - {None}) > 1
 
 
 def is_gpu_model(state: ClusterState, model: Model) -> bool:
@@ -30,12 +42,19 @@ def is_gpu_model(state: ClusterState, model: Model) -> bool:
 
 def can_serve_on_cpu(state: ClusterState, model: Model) -> bool:
     """Return whether a model is fast enough for the CPU title, whichever device trained it."""
-    is_fast = find_preset(model.provenance.architecture or None) in SERVING_COSTS
+    is_fast = find_preset(architecture_name(model)) in SERVABLE_PRESETS
     return (is_fast and state.features.titles) or not is_gpu_model(state, model)
 
 
 def find_track(state: ClusterState, model: Model) -> str:
-    """Return a model's track. Large imported or older models belong to the GPU track."""
+    """Return a model's track.
+
+    Large imported or older models belong to the GPU track, and a served winner of the growth track
+    to the main track.
+    """
+    if model.track == GROWTH_TRACK:
+        served = get_title(state.configs, model.config, CPU_CHAMPION).holder
+        return MAIN_TRACK if model.sha256 == served else GROWTH_TRACK
     return model.track or (GPU_TRACK if is_gpu_model(state, model) else MAIN_TRACK)
 
 
@@ -43,6 +62,8 @@ def iter_track(state: ClusterState, config: str, track: str) -> Iterator[Model]:
     """Iterate lazily over a track's models, newest first."""
     examples = state.models.list_examples(config)
     recorded = {model.track for model in examples if find_track(state, model) == track}
+    if track in (MAIN_TRACK, GROWTH_TRACK):
+        recorded.add(GROWTH_TRACK)  # Its examples cannot represent the one model that is served.
     models = heapq.merge(
         *(state.models.newest_of_track(config, name) for name in recorded),
         key=lambda model: (model.generation, model.sha256),

@@ -20,6 +20,7 @@ from ringrift.node.pipeline.evaluation.matches import (
     choose_equal_time,
     list_promotion_matches,
 )
+from ringrift.node.pipeline.models.growth import is_unfinished
 from ringrift.node.pipeline.models.titles import find_holder, find_reference
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
@@ -114,8 +115,10 @@ def _build_queue(state: ClusterState, challenges: list[Challenge]) -> TitleQueue
     for challenge in (it for it in challenges if it is not current):
         model = challenge.model
         successor = newest[find_track(state, model)]
+        if is_unfinished(state, model):
+            skipped.append((model, "only the last model of a growth trial is tested"))
         # Training keeps producing candidates, but an imported model gets only one chance.
-        if successor is model or model.imported is not UNSET:
+        elif successor is model or model.imported is not UNSET:
             waiting.append(challenge)
         else:
             when = "during its test" if _has_played(model) else "before evaluation"

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.models.growth import architecture_name, architectures_differ
+from ringrift.node.pipeline.cluster.tracks import architecture_name, architectures_differ
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
 from ringrift.node.state.models import Check, Model, Verdict
@@ -107,7 +107,8 @@ def choose_equal_time(state: ClusterState, challenge: Challenge) -> EqualTime | 
     if holder is None or not architectures_differ(model, holder):
         return None
     costs = [
-        estimate_serving_cost(architecture_name(it), it.provenance.bytes) for it in (model, holder)
+        estimate_serving_cost(it.config, architecture_name(it), it.provenance.bytes)
+        for it in (model, holder)
     ]
     return EqualTime(*(max(2, round(EQUAL_TIME_SIMULATIONS * min(costs) / it)) for it in costs))
 

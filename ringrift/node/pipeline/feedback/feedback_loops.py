@@ -19,7 +19,7 @@ from ringrift.node.pipeline.feedback.anomalies import read_loss_history
 from ringrift.node.pipeline.feedback.exploration import Trigger, find_regression, find_triggers
 from ringrift.node.pipeline.feedback.intensity import list_intensity_factors
 from ringrift.node.pipeline.feedback.quality import MIN_INTENSITY, QualityEstimate
-from ringrift.node.pipeline.models.growth import measure_plateau
+from ringrift.node.pipeline.models.growth import find_trial, is_due
 from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
@@ -76,7 +76,7 @@ def compute_feedback(
             regression_row,
             _measure_quality(state, config, inputs),
             _measure_exploration(state, config, inputs, regression),
-            _measure_growth(state, settings, config, inputs),
+            _measure_growth(state, settings, config),
         ]
     return tuple(_apply_enabled_setting(state, settings, row) for row in rows)
 
@@ -394,25 +394,28 @@ def _measure_regression(
     return row, regression
 
 
-def _measure_growth(
-    state: ClusterState, settings: PipelineSettings, config: str, inputs: FeedbackInputs
-) -> FeedbackView:
-    """Switch to a larger architecture after a plateau, unless an operator has chosen one."""
-    plateau = measure_plateau(state, config, frozenset())
-    larger = None if plateau is None or settings.network else plateau.larger
+def _measure_growth(state: ClusterState, settings: PipelineSettings, config: str) -> FeedbackView:
+    """Count the games until the next larger network starts to train, or is tested."""
+    trial = find_trial(state, config, settings) if config in state.configs.rows else None
+    is_training = is_due(state, config, trial)
+    games = None
+    cause = "no larger size to try"
+    if trial is not None:
+        due = trial.end if is_training else trial.start
+        games = max(0, due - state.shards.totals_for(config).games)
+        cause = f"{trial.preset} {'test' if is_training else 'trial'}"
     return FeedbackView(
         name="growth",
         config=config,
-        signal=None if plateau is None else plateau.games_ratio,
+        signal=games,
         error=None,
-        age_s=None
-        if plateau is None
-        else _seconds_since_evaluation(state, plateau.last_challenger, inputs.now_ms),
-        unit="times the champion's games without a promotion",
+        age_s=None,
+        unit="games until a larger network's trial or test",
         effect=SIZE_EFFECT,
-        factor=0.0 if larger else 1.0,
+        factor=0.0 if is_training else 1.0,
         adjustments={},
         low=0.0,
         high=1.0,
         on=False,
+        cause=cause,
     )

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.pipeline.cluster.tracks import architecture_name
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ArchitectureView, RatingView

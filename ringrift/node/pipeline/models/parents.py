@@ -8,18 +8,20 @@ from typing import cast
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.pipeline.cluster.devices import can_start_preset
-from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET, find_track, is_gpu_model
-from ringrift.node.pipeline.models.growth import (
+from ringrift.node.pipeline.cluster.tracks import (
+    DEFAULT_GPU_PRESET,
     architecture_name,
     architectures_differ,
-    measure_plateau,
+    find_track,
+    is_gpu_model,
 )
+from ringrift.node.pipeline.models.growth import find_grown_preset, find_trial
 from ringrift.node.pipeline.models.titles import find_holder, find_reference
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION
-from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK
+from ringrift.node.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK
 from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import find_preset
@@ -53,11 +55,13 @@ def select_lineage(
     ]
     # An import must not change the architecture unless it is promoted.
     recent = list_eligible_models(models, state.configs.rows[config])
+    if track == GROWTH_TRACK:
+        return _select_trial_lineage(state, config, models, settings)
     if track != MAIN_TRACK:
         return _select_secondary_lineage(models, recent, settings, track)
     if not state.features.preset_selection or (recent and architecture_name(recent[-1]) is None):
         return models, UNSET
-    if wanted := _choose_target_preset(state, config, settings, unreachable):
+    if wanted := find_grown_preset(state, config, settings) or settings.network:
         matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
         if matching or can_start_preset(state, config, wanted, unreachable):
             return matching, wanted
@@ -109,14 +113,13 @@ def _select_secondary_lineage(
     return current, newest or DEFAULT_GPU_PRESET
 
 
-def _choose_target_preset(
-    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
-) -> Preset | None:
-    """Return the preset to train, or None to keep the current architecture."""
-    if settings.network:
-        return settings.network
-    plateau = measure_plateau(state, config, unreachable) if settings.feedback_growth else None
-    return None if plateau is None else plateau.larger
+def _select_trial_lineage(
+    state: ClusterState, config: str, models: list[Model], settings: PipelineSettings
+) -> tuple[list[Model], Preset]:
+    trial = find_trial(state, config, settings)
+    assert trial is not None, config
+    matching = (it for it in models if find_preset(architecture_name(it)) == trial.preset)
+    return [model for model in matching if model.games_seen >= trial.start], trial.preset
 
 
 def can_start_training(
@@ -196,6 +199,7 @@ def check_regression(
         after
         for (index, before), (next_index, after) in pairwise(trained)
         if after.parent != before.sha256
+        and not architectures_differ(after, before)
         and after.generation - before.generation == next_index - index  # No retired model between.
     ]
     first_generation = max((first.generation + 1, *(model.generation for model in reverted)))

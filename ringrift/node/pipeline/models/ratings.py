@@ -77,7 +77,7 @@ class RegistrySnapshot:
         tallies: The champion and each evaluator's results against it, for the recent tests.
         cpu_champions: The hashes of the CPU champions.
         seconds_per_game: The slot time of a self-play game, by configuration, where it is known.
-        import_tracks: The track of each imported model, whose row does not record one.
+        tracks: The tracks that can differ from a model's row: of imports and CPU champions.
         title_holders: The current, former and rolled-back holders that the titles remember.
     """
 
@@ -90,7 +90,7 @@ class RegistrySnapshot:
     tallies: dict[str, tuple[str | None, tuple[Tally, ...]]]
     cpu_champions: frozenset[str] = frozenset()
     seconds_per_game: Mapping[str, float] = field(default_factory=dict[str, float])
-    import_tracks: Mapping[str, str] = field(default_factory=dict[str, str])
+    tracks: Mapping[str, str] = field(default_factory=dict[str, str])
     title_holders: frozenset[str | None] = frozenset()
 
 
@@ -110,8 +110,8 @@ def snapshot_registry(
     tallies = {candidate: (test.champion, test.tallies) for candidate, test in tests}
     for candidate, panel in panels.items():
         tallies[candidate] = panel.terms.champion, state.list_tallies(state.models.rows[candidate])
-    holders = (find_cpu_champion(state, row) for row in rows)
-    cpu_champions = frozenset(model.sha256 for model in holders if model is not None)
+    holders = [model for row in rows if (model := find_cpu_champion(state, row)) is not None]
+    cpu_champions = frozenset(model.sha256 for model in holders)
     imported = (model for config in models for model in state.models.list_imported(config))
     titles = (title for config in models for title in get_titles(state.configs, config).values())
     recorded = (it for title in titles for it in (title.holder, *title.former, *title.rolled_back))
@@ -125,7 +125,7 @@ def snapshot_registry(
         tallies,
         cpu_champions,
         estimate_seconds_per_game(state, models),
-        {model.sha256: find_track(state, model) for model in imported},
+        {model.sha256: find_track(state, model) for model in (*imported, *holders)},
         frozenset(recorded),
     )
 
@@ -299,7 +299,7 @@ def _add_current_status(
         view,
         status=registry.status[model.sha256],
         cpu_champion=model.sha256 in registry.cpu_champions,
-        track=registry.import_tracks.get(model.sha256, model.track),
+        track=registry.tracks.get(model.sha256, model.track),
         compute_s=compute_s,
         held_title=bool(promoted) or model.sha256 in registry.title_holders,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),

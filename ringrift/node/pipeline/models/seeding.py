@@ -14,10 +14,11 @@ from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.tracks import (
     allows_gpu_track,
+    architecture_name,
+    architectures_differ,
     find_track,
     iter_track,
 )
-from ringrift.node.pipeline.models.growth import architecture_name, architectures_differ
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command

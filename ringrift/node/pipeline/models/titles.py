@@ -1,7 +1,6 @@
 """Read the titles that `state/titles.py` stores: their holders, and each track's reference."""
 
-from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
-from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, is_gpu_model
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, get_title

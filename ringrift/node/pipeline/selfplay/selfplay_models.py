@@ -13,8 +13,7 @@ from collections.abc import Set as AbstractSet
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
-from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
-from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, is_gpu_model
 from ringrift.node.pipeline.models.titles import find_holder, find_reference
 from ringrift.node.state.commands import Command, SetGenerator
 from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models

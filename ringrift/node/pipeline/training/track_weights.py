@@ -44,9 +44,10 @@ def compute_track_weight(
     """Return the multiplier for a track's training samples, from `MIN_WEIGHT` to 1.
 
     A track is compared only with those on the same kind of hardware, because less training for a
-    CPU model would free no time for a GPU model.
+    CPU model would free no time for a GPU model. The growth track is not among the `active` tracks,
+    and trains fully.
     """
-    if len(active) < 2:
+    if len(active) < 2 or track not in active:
         return 1.0
     own = next(iter_track(state, config, track), None)
     if own is None or (gap := measure_elo_gap(state, config, track)) is None:

@@ -19,12 +19,13 @@ from ringrift.node.pipeline.cluster.scaling import (
     scale_settings,
 )
 from ringrift.node.pipeline.cluster.tracks import (
+    architecture_name,
     iter_track,
     list_active_tracks,
     list_training_items,
 )
 from ringrift.node.pipeline.feedback.intensity import adjust_training_job
-from ringrift.node.pipeline.models.growth import architecture_name, count_plateaus
+from ringrift.node.pipeline.models import growth
 from ringrift.node.pipeline.models.parents import (
     can_start_training,
     choose_parent,
@@ -33,6 +34,7 @@ from ringrift.node.pipeline.models.parents import (
     select_lineage,
 )
 from ringrift.node.pipeline.models.titles import find_reference
+from ringrift.node.pipeline.training.annealing import count_plateaus
 from ringrift.node.pipeline.training.archive import (
     ArchiveSelection,
     Coverage,
@@ -53,6 +55,7 @@ from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
+    GROWTH_TRACK,
     MAIN_TRACK,
     TRAINING_PRIORITY,
     Needs,
@@ -64,7 +67,7 @@ from ringrift.train.stats.schedule import (
     training_threshold,
     window_rows,
 )
-from ringrift.wire.presets import find_preset
+from ringrift.wire.presets import INTERMEDIATE_PRESETS, find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
 """Upper bound on the training window, which is the largest value that a job accepts."""
@@ -96,7 +99,7 @@ def schedule_training(
         job
         for config in settings.configs
         if state.configs.is_active(config)
-        for track in list_active_tracks(state, config, settings, unreachable | blocked)
+        for track in _list_tracks_with_trial(state, config, settings, unreachable | blocked)
         if _is_training_due(state, config, settings, track)
         for job in plan_training_job(
             state,
@@ -117,6 +120,16 @@ def schedule_training(
         if shards >= MAX_SHARDS_PER_ROUND:
             break
     return jobs
+
+
+def _list_tracks_with_trial(
+    state: ClusterState, config: str, settings: PipelineSettings, unavailable: AbstractSet[str]
+) -> list[str]:
+    tracks = list_active_tracks(state, config, settings, unavailable)
+    trial = growth.find_trial(state, config, settings) if settings.feedback_growth else None
+    if growth.is_due(state, config, trial):
+        tracks.append(GROWTH_TRACK)
+    return tracks
 
 
 def count_new_samples(state: ClusterState, config: str) -> int:
@@ -214,6 +227,8 @@ def plan_training_job(
     With `only_if_due`, also return [] if an unreachable archive shard leaves too few new samples.
     """
     lineage, preset = select_lineage(state, row.name, settings, unreachable, track)
+    if preset in INTERMEDIATE_PRESETS and not state.features.growth_trials:
+        return []  # A profile can name it before every node is upgraded.
     origin = None if is_stored(state, lineage) else find_origin(state, row.name, track)
     if origin is not None:
         lineage = [origin]

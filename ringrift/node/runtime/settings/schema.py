@@ -493,8 +493,8 @@ class PipelineSettings(Section, frozen=True):
     ] = True
     feedback_growth: Annotated[
         bool,
-        Meta(description="switch to a larger architecture when strength plateaus"),
-    ] = False
+        Meta(description="try a larger network whenever the games double, and serve it if it wins"),
+    ] = True
     claim_ttl_s: Annotated[
         Seconds, Meta(description="time after which work is requeued unless its claim is renewed")
     ] = 30.0

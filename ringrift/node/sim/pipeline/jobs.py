@@ -1,6 +1,7 @@
 """Job durations and results, derived from models whose true Elo is known."""
 
 import hashlib
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,6 +34,8 @@ DEFECT_ELO: Final = 300.0
 EQUAL_SHARE, DEFECTIVE_SHARE = 0.15, 0.15
 SELFPLAY_GAME_S, TRAINING_S, STARTUP_S = 3.0, 150.0, 2.0
 DECISIONS_PER_GAME, MOVES_PER_GAME, BYTES_PER_GAME = 30, 70, 3_800
+ELO_PER_SEARCH_DOUBLING: Final = 57.0
+"""From the matches between the difficulty levels."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +173,8 @@ class Jobs:
         anchor = load_ladder(config).get(work.opponent)
         opponent_elo = (anchor and anchor.elo) or self.get_elo(work.opponent)
         advantage = self.get_elo(work.candidate) - opponent_elo
+        own_budget, other_budget = work.budgets
+        advantage += ELO_PER_SEARCH_DOUBLING * math.log2(own_budget / other_budget)
         # Larger differences overflow, and decide every game anyway.
         rate = expected_win_rate(min(advantage, 4_000.0), seats)
         if not work.task:

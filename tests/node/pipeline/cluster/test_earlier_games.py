@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from ringrift.builtin import get_model_path
 from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.scaling import count_lineage_samples
-from ringrift.node.pipeline.models.growth import count_plateaus
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.training.annealing import count_plateaus
 from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     compute_training_window,

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.scaling import scale_settings
-from ringrift.node.pipeline.models.growth import count_plateaus
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.node.pipeline.training.annealing import count_plateaus
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.wire.job import ShardQuality

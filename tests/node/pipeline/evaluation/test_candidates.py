@@ -400,7 +400,7 @@ def test_panel_certifies_a_match_at_equal_time() -> None:
     model = cluster.ledger.publish(101, architecture=TRUNKS["scout64"])
     cluster.strengths |= {holder: 0.5, model: STRONG}
     terms = cluster.run(model).certificate.evidence.terms
-    assert (terms.simulations, terms.champion_simulations) == (85, 256)
+    assert (terms.simulations, terms.champion_simulations) == (91, 256)
     state = reload(cluster.state)
     works = (item.payload for item in state.work.matching(CONFIG, "evaluation"))
     assert {it.opponent: it.budgets for it in works} == {

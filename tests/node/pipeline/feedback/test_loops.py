@@ -292,11 +292,10 @@ def add_losing_challengers(ledger: Ledger, preset: str, *games: int) -> str:
 
 
 def ledger_with_champion(preset: str) -> Ledger:
-    """Create a cluster with growth enabled and a champion trained on 100 games."""
+    """Create a cluster with a champion trained on 100 games."""
     ledger = Ledger.bootstrap()
     win_promotion(ledger, ledger.publish(100, 100, architecture=TRUNKS[preset]))
     ledger.register(2)
-    switch(ledger, "growth", on=True)
     return ledger
 
 
@@ -306,44 +305,6 @@ def next_job(ledger: Ledger) -> TrainingWork:
         state, state.configs.rows[CONFIG], effective_section(state, PIPELINE), frozenset()
     )
     return job.payload
-
-
-def test_plateau_starts_a_larger_architecture_once() -> None:
-    ledger = ledger_with_champion("scout")
-    add_losing_challengers(ledger, "scout", *range(120, 400, 20))
-    assert next_job(ledger).preset is UNSET
-    add_losing_challengers(ledger, "scout", 400)
-    report = find_loop(shares(ledger), "growth")
-    assert (report.signal, report.factor, report.on) == (4, 0, True)
-    assert next_job(ledger).preset == "scout64"
-    switch(ledger, "growth", on=False)
-    assert next_job(ledger).preset is UNSET
-    switch(ledger, "growth", on=True)
-    young = add_losing_challengers(ledger, "scout64", 410, 420, 430)
-    assert next_job(ledger).parent == young  # The new architecture gets time to catch up.
-    assert (
-        find_loop(shares(ledger), "growth").factor
-        == find_loop(shares(ledger), "regression").factor
-        == 1
-    )
-    switch(ledger, "growth", on=False)
-    assert next_job(ledger).parent == young
-
-
-@pytest.mark.parametrize(("small", "large", "begun"), [("tiny", "v2", "v2"), ("v2", "v3", UNSET)])
-def test_growth_retries_an_abandoned_preset_unless_it_needs_a_gpu(small, large, begun):
-    ledger = ledger_with_champion(small)
-    add_losing_challengers(ledger, large, 110)
-    add_losing_challengers(ledger, small, *range(400, 410))
-    assert next_job(ledger).preset == begun
-
-
-def test_small_architecture_continues_if_the_larger_job_is_cancelled():
-    ledger = ledger_with_champion("scout")
-    add_losing_challengers(ledger, "scout", *range(400, 410))
-    assert next_job(ledger).preset == "scout64"
-    ledger.do(c.CancelWork(item=ledger.add(next_job(ledger)), by="eve"))
-    assert next_job(ledger).parent is not None
 
 
 def test_training_waits_for_an_unreachable_larger_model():
@@ -365,21 +326,6 @@ def test_training_can_revert_to_a_champion_of_unknown_architecture():
     win_promotion(ledger, champion)
     add_losing_challengers(ledger, "scout", *range(500, 510))
     assert next_job(ledger).parent == champion
-
-
-@pytest.mark.parametrize(
-    ("preset", "challengers", "chosen"),
-    [("scout", 9, ""), ("scout", 10, "scout"), ("scout64", 10, ""), ("v2", 10, "")],
-    ids=["few matches", "an operator's choice", "the largest", "no GPU"],
-)
-def test_architecture_is_kept_unless_all_growth_conditions_hold(
-    preset, challengers, chosen
-) -> None:
-    ledger = ledger_with_champion(preset)
-    ledger.do(c.ShareSettings(values=(("pipeline.network", json.dumps(chosen)),), by="eve"))
-    add_losing_challengers(ledger, preset, *range(400, 400 + challengers))
-    assert next_job(ledger).parent is not None
-    assert find_loop(shares(ledger), "growth").factor == 1
 
 
 GOOD, REPETITIVE = ShardQuality(32.0, 0.6, 40), ShardQuality(32.0, 0.6, 1_500)

@@ -179,7 +179,7 @@ def list_budgets(cluster, candidate):
 
 @pytest.mark.parametrize(
     ("network", "expected"),
-    [("scout", 8), ("scout64", EqualTime(85, 256)), ("v2", EqualTime(32, 256))],
+    [("scout", 8), ("scout64", EqualTime(91, 256)), ("v2", EqualTime(15, 256))],
 )
 def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, expected):
     cluster = Cluster()
@@ -206,7 +206,7 @@ def test_faster_candidate_gets_the_larger_budget():
     cluster.settings = replace(cluster.settings, network="scout")
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 85)}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 91)}
 
 
 @pytest.mark.compatibility
@@ -234,11 +234,11 @@ def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
     first, budgets = test_next(scout)
     assert budgets == {scout: 8}
     assert (cluster.row.champion, get_cpu_champion(cluster)) == (first, scout)
-    assert test_next()[1] == {scout: EqualTime(32, 256)}
+    assert test_next()[1] == {scout: EqualTime(15, 256)}
     second, budgets = test_next(first)
     assert budgets == {first: 8}
     third, budgets = test_next(scout, second)
-    assert budgets == {scout: EqualTime(32, 256), second: 8}
+    assert budgets == {scout: EqualTime(15, 256), second: 8}
     assert cluster.row.champion == get_cpu_champion(cluster) == third
     fourth, _ = test_next(third)
     assert cluster.row.champion == get_cpu_champion(cluster) == fourth

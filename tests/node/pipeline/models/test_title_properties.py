@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from ringrift.node.controllers import create_lease_table
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.expiry import LOST_CHAMPION_TIMEOUT_S
-from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu
+from ringrift.node.pipeline.cluster.tracks import architectures_differ, can_serve_on_cpu
+from ringrift.node.pipeline.models import growth
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
-from ringrift.node.pipeline.models.growth import architectures_differ
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.state import commands as c
@@ -22,11 +22,17 @@ from ringrift.wire.actions import SetChampion
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.pipeline.tracks import Cluster
-from tests.support.node.state.cluster import CONFIG, match
+from tests.support.node.state.cluster import CONFIG, match, shard
 
 ACTIONS = 30
 MAX_ROUNDS = 60
 LOSER = -1.0
+
+
+@pytest.fixture(autouse=True)
+def early_growth(monkeypatch):
+    """Growth trials then end after four, eight and sixteen rounds of training."""
+    monkeypatch.setattr(growth, "MIN_BASE_GAMES", 2 * shard(1).games)
 
 
 class History:

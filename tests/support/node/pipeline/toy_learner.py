@@ -18,9 +18,6 @@ time. A few healthy jobs report loss spikes, as false alarms. These problems can
 - `plateau`: the first configuration cannot improve beyond a fixed Elo, and nothing helps.
 
 The sizes of these costs and remedies are assumptions, not measurements.
-
-With growth enabled, a larger network starts from the training window, learns at the same rate and
-plays three times slower. No simulated network plateaus, so this measures the cost of false alarms.
 """
 
 import argparse
@@ -113,6 +110,7 @@ CURVES: Final = {
 }
 PIPELINE: Final = PipelineSettings(
     configs=tuple(CURVES),
+    feedback_growth=False,
     selfplay_games_per_item=512,
     games_per_shard=512,
     fit_first_rows=5_000,
@@ -128,7 +126,6 @@ class ToyModel:
     games: float
     broken: float
     luck: float
-    larger: bool = False
     loss_spikes: int = 0
 
 
@@ -234,8 +231,6 @@ class ToyLearner:
 
     def duration_s(self, item: Item) -> float:
         game_s = self.curves[item.config].game_s * self.rng.uniform(0.9, 1.1)
-        player = self.models.get(self.ledger.state.configs.rows[item.config].generator)
-        game_s *= 3 if player and player.larger else 1
         match item.payload:
             case SelfplayWork(games=games):
                 return games * game_s
@@ -285,7 +280,7 @@ class ToyLearner:
                 model = self.models[sha(self.files)] = self.train(item.config, work)
                 outcome = replace(
                     training_outcome(sha(self.files)),
-                    architecture=TRUNKS["scout64" if model.larger else "scout"],
+                    architecture=TRUNKS["scout"],
                     loss_spikes=model.loss_spikes,
                     rows_drawn=int(work.max_reuse * work.new_rows),
                     reuse=work.max_reuse,
@@ -310,7 +305,6 @@ class ToyLearner:
             games=before.games + games,
             broken=0.8 * before.broken + damage,
             luck=rng.gauss(0, 15),
-            larger=before.larger or work.preset == "scout64",
             loss_spikes=5 if unstable or false_alarm < FALSE_ALARM_CHANCE else 0,
         )
 
@@ -359,7 +353,6 @@ class ToyLearner:
 STRATEGIES: Final[Mapping[str, tuple[PipelineSettings, bool]]] = {
     "equal shares": (PIPELINE, True),
     "demand-based shares": (PIPELINE, False),
-    "with `growth` on": (replace(PIPELINE, feedback_growth=True), False),
 }
 CONTROLS: Final = {
     "equal shares": "equal shares",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.data.placement import MAX_HOLDERS
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import architecture_name, is_gpu_model
 from ringrift.node.pipeline.training.retirement import batch_hashes
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -35,7 +35,7 @@ from ringrift.node.worker.admission import Slots, compute_cost_ms
 from ringrift.node.worker.kinds.training import MAX_TRAINING_S
 from ringrift.node.worker.sample_cache import list_training_configs
 from ringrift.wire.job import MAX_SHARD_CHOICES, MAX_SHARD_S
-from ringrift.wire.presets import TRAINING_FLOPS_FACTOR
+from ringrift.wire.presets import SERVING_COSTS, TRAINING_FLOPS_FACTOR, find_preset
 from ringrift.wire.work_kinds import WORK_KINDS
 
 SELFPLAY_POSITIONS: Final = 128
@@ -248,7 +248,10 @@ class Host(Worker):
         for batch in batch_hashes(surplus):
             self.propose(c.ReportFiles(node=self.name, has=batch))
         board = costs.get_board_cost(config)
-        demand = Demand(board.scout_training_us / 1e6)
+        parent = state.models.rows.get(work.parent or "")
+        preset = work.preset or find_preset(parent and architecture_name(parent))
+        cost = SERVING_COSTS[Config.parse(config).board].get(preset, 1.0)
+        demand = Demand(cost * board.scout_training_us / 1e6)
         if item.needs.gflop and not self.kind.gpu_speed:
             demand = Demand(TRAINING_FLOPS_FACTOR * _estimate_gpu_model_on_cpu_s(config) / slots)
         elif item.needs.gflop:

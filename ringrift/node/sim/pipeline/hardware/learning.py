@@ -45,7 +45,8 @@ class Learning:
         """Return the outcome of a job that drew `drawn` samples."""
         is_large = training_track(work) == GPU_TRACK
         start_elo, samples = self._lineages.get(work.parent or "", (BUILTIN_ELO, 0.0))
-        if work.preset and work.parent is not None:  # A copy starts as strong as its parent.
+        # A GPU's copy starts as strong as its parent. A growth trial stays on its parent's curve.
+        if is_large and work.preset and work.parent is not None:
             start_elo = self._jobs.get_elo(work.parent)
             samples = self.earlier_samples.get(config, 0.0)
         samples += drawn
