@@ -5,8 +5,11 @@ import pickle
 from collections.abc import Sequence
 from functools import partial
 
+from msgspec.structs import asdict
+
 from ringrift.base.bounded import KIB
 from ringrift.base.forking import ForkSafeLock, PerProcess
+from ringrift.engine.config import Config
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import position_hash
 from ringrift.engine.rng import seed_rng
@@ -18,8 +21,11 @@ from ringrift.player.memory import Lease, SearchMemory
 from ringrift.player.options import Deadline, SearchOptions
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.network import Network
+from ringrift.train.network.architecture import PRESETS
 from ringrift.train.network.fused import can_fuse
 from ringrift.train.tactics.walk import NO_LIMITS, MoveLimits
+from ringrift.wire.job import Preset
+from ringrift.wire.presets import GROWTH_STEPS, SERVING_COSTS
 
 MAX_RULE_SETS = 4
 """The search trees that a model keeps: for the standard rules, and the web game's two callers."""
@@ -52,6 +58,9 @@ class AnalyzerCache:
         network_bytes = sum(tensor.nbytes for tensor in network.state_dict().values())
         copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
         self._weight_bytes = copies * network_bytes
+        fields = asdict(network.architecture).items()
+        steps = (it for it in GROWTH_STEPS if PRESETS[it].items() <= fields)
+        self._growth_step: Preset | None = next(steps, None)
 
     def __reduce__(self) -> tuple[object, ...]:
         # `multiprocessing` would move the tensors to shared memory, and open a file for each.
@@ -87,7 +96,7 @@ class AnalyzerCache:
         t = game.tables
         row = game.row
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
-        simulations = strength.get_simulations(game.config)
+        simulations = strength.get_simulations(game.config, self._get_cost(game.config))
         options = SearchOptions(
             simulations,
             rng,
@@ -99,6 +108,10 @@ class AnalyzerCache:
         )
         with self._lock:
             return self._get_analyzer(t).analyze(row, options, codes)
+
+    def _get_cost(self, config: str) -> float:
+        """Return a grown network's serving time relative to `scout`, and 1 for any other."""
+        return SERVING_COSTS[Config.parse(config).board].get(self._growth_step, 1.0)
 
     def _get_analyzer(self, t: Tables) -> Analyzer:
         rules = (t.rings, t.threshold, t.lps_rounds, t.pool, t.line, t.territory)

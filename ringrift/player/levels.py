@@ -23,18 +23,24 @@ class Level:
             about five times as long there.
         avoids_early_wins: Whether to pass over a win in the first turns, so that a beginner gets a
             game.
+        keeps_time: Whether a slower network gets fewer simulations. It is served because it won at
+            equal time, so it still plays better.
     """
 
     simulations: int
     temperature: float
     large_board_simulations: int | None = None
     avoids_early_wins: bool = False
+    keeps_time: bool = False
 
-    def get_simulations(self, config: str) -> int:
-        """Return the search budget for a game configuration."""
+    def get_simulations(self, config: str, cost: float = 1.0) -> int:
+        """Return the search budget for a network that takes `cost` times as long as `scout`."""
+        simulations = self.simulations
         if self.large_board_simulations is not None and is_large_board(config):
-            return self.large_board_simulations
-        return self.simulations
+            simulations = self.large_board_simulations
+        if not self.keeps_time:
+            return simulations
+        return max(MIN_TACTICAL_SIMULATIONS, round(simulations / cost))
 
 
 # Level 10 takes up to about a second on one core.
@@ -46,9 +52,9 @@ LEVELS: Final = {
     5: Level(1, 0.25),
     6: Level(4, 0.5),
     7: Level(28, 0.5),
-    8: Level(176, 0.5, large_board_simulations=104),
-    9: Level(1024, 0.5, large_board_simulations=448),
-    10: Level(10240, 0.5, large_board_simulations=1792),
+    8: Level(176, 0.5, large_board_simulations=104, keeps_time=True),
+    9: Level(1024, 0.5, large_board_simulations=448, keeps_time=True),
+    10: Level(10240, 0.5, large_board_simulations=1792, keeps_time=True),
 }
 MIN_LEVEL: Final = min(LEVELS)
 MAX_LEVEL: Final = max(LEVELS)

@@ -6,6 +6,8 @@ from typing import Final
 from ringrift.base.format import format_duration
 from ringrift.engine.config import Config
 from ringrift.player.levels import LEVELS, MAX_LEVEL
+from ringrift.train.base.header import read_architecture
+from ringrift.wire.presets import GROWTH_STEPS, PARAMETERS, find_preset
 
 CORE_FLOPS: Final = 50e9
 """One core's speed on single positions, within a factor of two for `scout` and `v3`."""
@@ -14,8 +16,13 @@ _BYTES_PER_WEIGHT: Final = 4
 
 
 def estimate_simulation_s(weights: Path, config: str) -> float:
-    """Return the time of one simulation: a multiply-add for each weight and cell."""
+    """Return the time of one simulation: a multiply-add for each weight and cell.
+
+    A grown network counts as `scout`, because the levels give it the same time.
+    """
     parameters = weights.stat().st_size / _BYTES_PER_WEIGHT
+    if find_preset(read_architecture(weights)) in GROWTH_STEPS:
+        parameters = PARAMETERS["scout"]
     return 2 * parameters * Config.parse(config).board_spec.cells / CORE_FLOPS
 
 
