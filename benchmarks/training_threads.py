@@ -2,6 +2,8 @@
 
     python -m benchmarks.training_threads [--threads 2] [--rounds 3]
 
+As in a cluster, each thread adds 128 samples to the batch.
+
 Virtual CPUs may share a core, so each round also runs as many separate jobs concurrently. Their
 speed is the most that threads could reach on this machine, and the serial fraction is Karp and
 Flatt's (1990) relative to it. The machine must be idle.
@@ -20,6 +22,7 @@ from benchmarks.experiments.saved_jobs import play_builtin_games
 from ringrift import builtin
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import retain_freed_memory
+from ringrift.train.stats.schedule import SAMPLES_PER_THREAD
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import SAMPLES_UNIT, Progress, TrainingJob, Weights
 
@@ -54,15 +57,16 @@ def main() -> None:
             shards=tuple(shards),
             new_rows=options.samples,
             max_reuse=1.0,
-            batch_size=128,
+            batch_size=SAMPLES_PER_THREAD,
             parent=Weights(inspect_model_file(model).sha256, str(model)),
         )
         list(pool.map(measure_speed, [replace(job, new_rows=256)] * threads))  # loads the kernels
+        threaded = replace(job, threads=threads, batch_size=threads * job.batch_size)
         speedups: list[float] = []
         limits: list[float] = []
         for _ in range(options.rounds):
             alone = pool.submit(measure_speed, job).result()
-            shared = pool.submit(measure_speed, replace(job, threads=threads)).result()
+            shared = pool.submit(measure_speed, threaded).result()
             speedups.append(shared / alone)
             limits.append(sum(pool.map(measure_speed, [job] * threads)) / alone)
     speedup = statistics.median(speedups)

@@ -46,7 +46,6 @@ SMALL_RUNS = {
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
     "experiments.rating_agreement": "OUT builtin --config hex8_2p --selfplay-s 10 --games 4",
     "experiments.ratings": "--runs 2",
-    "experiments.surplus": "--games 320 --openings 20 --out OUT",
     "experiments.tune_heuristic": "--rounds 4",
     "experiments.value_loss": "hex8_2p --out OUT",
 }

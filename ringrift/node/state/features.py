@@ -93,6 +93,7 @@ class Features:
     # Format 18.
     stored_titles = Feature(f.STORED_TITLES)
     inherited_weights = Feature(f.INHERITED_WEIGHTS)
+    training_threads = Feature(f.TRAINING_THREADS)
     growth_trials = Feature(f.GROWTH_TRIALS)
 
     is_newest = Feature(f.NEWEST)

@@ -187,6 +187,9 @@ STORED_TITLES = 18
 INHERITED_WEIGHTS = 18
 """A training job with a parent and a preset starts that architecture from the parent."""
 
+TRAINING_THREADS = 18
+"""A small model trains on one thread for each 128 samples of its batch."""
+
 GROWTH_TRIALS = 18
 """Adds the presets `scout32` and `scout48`, and the growth track."""
 

@@ -9,8 +9,8 @@ GROWTH_SCALE = 0.15
 LAPTOP_START_ROWS = 20_000
 MAX_SAMPLES_PER_GAME = 32
 """The default of `pipeline.max_samples_per_game`."""
-MIN_SAMPLES_PER_THREAD = 32
-"""With fewer samples of a step, a thread would mostly wait for the others."""
+SAMPLES_PER_THREAD = 128
+"""With fewer samples of a step, the threads would wait too long for the optimizer."""
 WARM_START_SAMPLES = 20_000
 """Number of teacher samples required for the first training job of a warm start."""
 
@@ -34,7 +34,7 @@ def training_core_count(cores: int) -> int:
 
 def count_useful_threads(batch_size: int) -> int:
     """Return the number of threads among which a small model's training step can be divided."""
-    return max(1, batch_size // MIN_SAMPLES_PER_THREAD)
+    return max(1, round(batch_size / SAMPLES_PER_THREAD))
 
 
 def window_rows(seen: int, start: int = LAPTOP_START_ROWS) -> int:

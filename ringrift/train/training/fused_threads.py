@@ -1,13 +1,11 @@
 """Run the fused CPU kernels on several threads, each with one micro-batch of a step.
 
-The kernels release the GIL. The threads share the weights, and sum their batch norm statistics
-after each layer as ranks do, so their number affects only the order of additions.
+The kernels release the GIL. The threads share the weights, but each normalizes its own micro-batch.
+With shared batch norm statistics, they would spend much of a step waiting for each other.
 """
 
-import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 import numpy as np
 import torch
@@ -18,24 +16,6 @@ from ringrift.train.network import Network
 from ringrift.train.network.flat_state import FlatState
 from ringrift.train.network.fused_training import AllReduce, Doubles, FusedTraining
 from ringrift.train.training.fused_losses import compute_fused_losses
-
-
-class _Exchange:
-    """Sums arrays across the threads of one step, always in the same order."""
-
-    def __init__(self, threads: int) -> None:
-        self.barrier = threading.Barrier(threads)
-        self._calls = [0] * threads
-        # Calls alternate between two lists, so that a fast thread never overwrites an unread value.
-        self._values = [[np.zeros(0)] * threads for _ in range(2)]
-
-    def sum(self, rank: int, tensor: Tensor) -> None:
-        self._calls[rank] += 1
-        values = self._values[self._calls[rank] % 2]
-        own = tensor.numpy()
-        values[rank] = own.copy()
-        self.barrier.wait()
-        own[...] = np.sum(values, axis=0)
 
 
 class FusedThreads:
@@ -52,19 +32,15 @@ class FusedThreads:
         self, network: Network, state: FlatState, threads: int, all_reduce: AllReduce | None
     ) -> None:
         assert threads == 1 or all_reduce is None
-        # Every thread computes the same running statistics, so only the first one's are kept.
+        # The running statistics average many steps, so those of the first thread are enough.
         others = [
             FlatState(state.parameters, state.buffers.clone(), state.counters.clone())
             for _ in range(threads - 1)
         ]
         self._states = [state, *others]
-        self._workers = [
-            FusedTraining(network, own, partial(self._sum, rank) if others else all_reduce)
-            for rank, own in enumerate(self._states)
-        ]
+        self._workers = [FusedTraining(network, own, all_reduce) for own in self._states]
         self._grads = [torch.zeros_like(state.parameters) for _ in others]
         self._pool = ThreadPoolExecutor(max(1, len(others)), "training")
-        self._exchange = _Exchange(1)
 
     def run(self, batches: Sequence[Batch], factors: Doubles, grad: Tensor | None) -> Doubles:
         """Return the summed losses, and add the gradient of `factors @ losses` to `grad`."""
@@ -80,7 +56,6 @@ class FusedThreads:
     def _run_together(
         self, batches: Sequence[Batch], factors: Doubles, grad: Tensor | None
     ) -> Doubles:
-        self._exchange = _Exchange(len(batches))
         grads = self._grads[: len(batches) - 1]
         for own, state in zip(grads, self._states[1:], strict=False):
             own.numpy().fill(0)
@@ -100,17 +75,7 @@ class FusedThreads:
 
     def _compute(self, rank: int, batch: Batch, factors: Doubles, grad: Tensor | None) -> Doubles:
         worker = self._workers[rank]
-        try:
-            sums = compute_fused_losses(worker, batch, factors)
-            if grad is not None:
-                worker.backward(grad)
-        except threading.BrokenBarrierError:
-            return np.zeros_like(factors)  # The thread that failed raises its own error.
-        except BaseException:
-            self._exchange.barrier.abort()
-            raise
+        sums = compute_fused_losses(worker, batch, factors)
+        if grad is not None:
+            worker.backward(grad)
         return sums
-
-    def _sum(self, rank: int, tensors: list[Tensor]) -> None:
-        for tensor in tensors:
-            self._exchange.sum(rank, tensor)

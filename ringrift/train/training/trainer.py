@@ -257,7 +257,7 @@ class _TrainingLoop:
             threads = job.threads if group.folder is None else job.threads // group.size
             self.loader = BatchLoader(window, self._plan, max(1, threads - 1), prepare)
         else:  # Without a background thread, all training threads would wait for each batch.
-            self.loader = BatchLoader(window, self._plan, int(learner.threads > 1))
+            self.loader = BatchLoader(window, self._plan, learner.threads // 2)
         self._monitor, self.loss_spikes = LossMonitor(), 0
         self._sums: list[tuple[float, ...]] = []
         self._counts: list[tuple[float, ...]] = []

@@ -1,4 +1,4 @@
-"""Several threads train a small model as one does, up to rounding."""
+"""Several threads train a small model as one does with the same micro-batches."""
 
 import numpy as np
 import pytest
@@ -41,20 +41,27 @@ def split_batch(builder, parts):
 
 @pytest.mark.parametrize("fine_tune", [False, True])
 @pytest.mark.parametrize(("threads", "parts"), [(2, 2), (4, 3), (3, 1)])
-def test_threads_compute_the_step_of_the_whole_batch(builder, threads, parts, fine_tune):
+def test_threads_compute_the_step_of_their_micro_batches(builder, threads, parts, fine_tune):
     alone, shared = (create_learner(count, fine_tune) for count in (1, threads))
     for learner in (alone, shared):
         learner.network.trunk.stem.norm.running_mean += 1  # as when a checkpoint is restored
     for _ in range(2):
-        expected = alone.forward_backward(split_batch(builder, 1), learning=True)
+        expected = alone.forward_backward(split_batch(builder, parts), learning=True)
         actual = shared.forward_backward(split_batch(builder, parts), learning=True)
     assert actual.sums == pytest.approx(expected.sums, rel=1e-4)
     torch.testing.assert_close(shared.optimiser.grad, alone.optimiser.grad, atol=1e-4, rtol=1e-3)
+
+
+def test_running_statistics_are_those_of_the_first_thread(builder):
+    alone, shared = map(create_learner, (1, 2))
+    batches = split_batch(builder, 2)
+    alone.forward_backward(batches[:1], learning=True)
+    shared.forward_backward(batches, learning=True)
     torch.testing.assert_close(shared.network.state_dict(), alone.network.state_dict())
 
 
 @pytest.mark.parametrize("failing", [0, 1])
-def test_error_in_one_thread_is_raised_and_stops_the_other(builder, monkeypatch, failing):
+def test_error_in_one_thread_is_raised(builder, monkeypatch, failing):
     batches = split_batch(builder, 2)
     compute = fused_threads.compute_fused_losses
 
@@ -86,11 +93,11 @@ def test_job_divides_each_step_among_its_threads_and_is_reproducible(shard, tmp_
         run_id="1" * 32,
         out_dir=str(tmp_path),
         shards=(Weights(shard.sha256, str(shard.path)),),
-        new_rows=96,
-        batch_size=96,
+        new_rows=384,
+        batch_size=384,
         preset="scout",
         threads=8,
     )
     context = TrainingContext(lambda progress: None, lambda: False, team=CPU)
     assert train_model(job, context).sha256 == train_model(job, context).sha256
-    assert sizes == {(32, 32, 32)}
+    assert sizes == {(128, 128, 128)}

@@ -5,6 +5,7 @@ would lower the measurement that raised it.
 """
 
 import math
+from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import Final
 
@@ -18,7 +19,7 @@ from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, TrainingWork
-from ringrift.train.stats.schedule import MAX_SAMPLES_PER_GAME, long_game_factor
+from ringrift.train.stats.schedule import MAX_SAMPLES_PER_GAME, SAMPLES_PER_THREAD, long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
 BASE_DECISIONS_PER_S: Final = 1_200.0
@@ -26,15 +27,13 @@ BASE_DECISIONS_PER_S: Final = 1_200.0
 MAX_SCALE: Final = 64
 MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
-SCALE_PER_SEARCH_DOUBLING: Final = 8
-"""Most extra throughput becomes more games: the search doubles once per factor of this size."""
+SELFPLAY_JOBS_PER_THREAD: Final = 4
+"""One training thread keeps up with about three cores at 12 simulations, and five at 24."""
+MAX_TRAINING_THREADS: Final = 8
 TARGET_TRAINING_LOAD: Final = 0.8
 """The search deepens until training needs at most this fraction of its time."""
 MAX_SURPLUS_SIMULATIONS: Final = 384
 """KataGo averages about 400 simulations per move."""
-WIDE_ROOT_MOVES: Final = 16
-MIN_WIDE_SIMULATIONS: Final = 48
-"""A search of this size considers `WIDE_ROOT_MOVES`, as MiniZero's does at 50 simulations."""
 TIMED_JOBS: Final = 10
 MIN_TIMED_JOB_S: Final = 30.0
 """A shorter training job mostly measures its own startup, so it is only a lower bound."""
@@ -113,17 +112,16 @@ def scale_settings(
     scale = _convert_to_scale(rate, settings)
     if scale == 1:
         return settings
-    search = 2 ** int(math.log2(scale) / math.log2(SCALE_PER_SEARCH_DOUBLING))
+    search = 1
     counted = count_lineage_samples(state, config, settings)
     simulations = scale_search_budget(settings, config, counted).full_simulations
     if (capacity := measure_training_capacity(state, config)) is not None:
-        # Games that training cannot use are better spent on deeper searches.
+        # Games that training cannot use would only fill the disks.
         needed = rate * settings.max_reuse / (TARGET_TRAINING_LOAD * capacity)
         while simulations * search < min(needed, MAX_SURPLUS_SIMULATIONS):
             search *= 2
     samples = max(1, scale // search)
     window = settings.window_start_rows
-    is_wide = search > 1 and simulations * search >= MIN_WIDE_SIMULATIONS
     return replace(
         settings,
         fit_most_rows=settings.fit_most_rows * samples,
@@ -131,9 +129,28 @@ def scale_settings(
         selfplay_games_per_item=min(ENDLESS_GAMES, settings.selfplay_games_per_item * samples),
         games_per_shard=min(ENDLESS_GAMES, settings.games_per_shard * samples),
         full_simulations=min(MAX_SIMULATIONS, settings.full_simulations * search),
-        full_considered=max(settings.full_considered, WIDE_ROOT_MOVES if is_wide else 0),
         cheap_simulations=min(MAX_SIMULATIONS, settings.cheap_simulations * search),
     )
+
+
+def limit_threads(slots: int) -> int:
+    """Return the most threads on which a node with `slots` slots trains a small model."""
+    return max(1, slots // 2)
+
+
+def scale_batch_size(
+    state: ClusterState, config: str, settings: PipelineSettings, unavailable: AbstractSet[str]
+) -> int:
+    """Return the batch size of a `scout` network, which decides the number of its threads."""
+    if not settings.scale_with_throughput or not state.features.training_threads:
+        return settings.batch_size
+    playing = sum(item.claim is not None for item in state.work.live(config, "selfplay"))
+    nodes = (it for it in state.members.nodes() if it.is_schedulable and it.id not in unavailable)
+    trainers = (it.boot_record.abilities for it in nodes if it.boot_record is not None)
+    slots = max((it.slots for it in trainers if "training" in it.kinds), default=1)
+    needed = math.ceil(playing / SELFPLAY_JOBS_PER_THREAD)
+    threads = min(needed, limit_threads(slots), MAX_TRAINING_THREADS)
+    return max(settings.batch_size, threads * SAMPLES_PER_THREAD if threads > 1 else 0)
 
 
 def count_selfplay_samples(

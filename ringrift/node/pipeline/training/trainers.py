@@ -9,27 +9,26 @@ from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import Final
 
+from ringrift.node.pipeline.cluster.scaling import limit_threads
 from ringrift.node.state.capacity import find_missing_capability
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item
-from ringrift.train.stats.schedule import training_core_count
+from ringrift.node.state.work import Item, Payload, TrainingWork
+from ringrift.train.stats.schedule import count_useful_threads, training_core_count
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 
 MIN_SPEED_FRACTION: Final = 0.6
 """A node counts as fast from this fraction of the best speed. Equal hardware measures unequally."""
 RECENT_JOBS: Final = 4
 """A job that another node took over does not move a configuration, unless this many in a row do."""
-MAX_SMALL_MODEL_SLOTS: Final = 2
-"""A second thread trains a fifth faster, and replays new shards. More do better in self-play."""
 
 
 def count_required_slots(item: Item, slots: int) -> int:
-    """Return the slots that an item occupies: up to a quarter of a node for training, else 1."""
-    if item.kind != "training":
-        return 1
-    return count_training_slots(slots, is_large=item.needs.is_large)
+    """Return the slots that an item occupies on a node with `slots` slots."""
+    if item.needs.is_large and item.kind == "training":
+        return training_core_count(slots)
+    return min(_count_threads(item.payload), limit_threads(slots))
 
 
 def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[str]) -> str | None:
@@ -67,7 +66,8 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
         if is_large:
             return sum(sizes)
         slots = capable[node].abilities.slots
-        used = sum(count_training_slots(slots, is_large=large) for large in (*sizes, False))
+        used = sum(count_training_slots(slots, is_large=large) for large in sizes)
+        used += _count_threads(job.payload)
         return max(0.5, used / slots)  # Nodes that keep half of their slots are equally good.
 
     def rank(node: str) -> tuple[float, bool, bool, bool, bool, bytes]:
@@ -89,9 +89,12 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
 
 
 def count_training_slots(slots: int, *, is_large: bool) -> int:
-    """Return the slots that a training job occupies on a node with `slots` slots."""
-    quarter = training_core_count(slots)
-    return quarter if is_large else min(quarter, MAX_SMALL_MODEL_SLOTS)
+    """Return the slots that a training job occupies at least, on a node with `slots` slots."""
+    return training_core_count(slots) if is_large else 1
+
+
+def _count_threads(payload: Payload) -> int:
+    return count_useful_threads(payload.batch_size) if isinstance(payload, TrainingWork) else 1
 
 
 def _get_speed(abilities: Abilities, on_gpu: bool) -> int:

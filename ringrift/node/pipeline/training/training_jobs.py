@@ -15,6 +15,7 @@ from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.scaling import (
     count_lineage_samples,
     count_selfplay_samples,
+    scale_batch_size,
     scale_learning_rate,
     scale_settings,
 )
@@ -67,7 +68,7 @@ from ringrift.train.stats.schedule import (
     training_threshold,
     window_rows,
 )
-from ringrift.wire.presets import INTERMEDIATE_PRESETS, find_preset
+from ringrift.wire.presets import GROWTH_STEPS, INTERMEDIATE_PRESETS, find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
 """Upper bound on the training window, which is the largest value that a job accepts."""
@@ -296,6 +297,9 @@ def plan_training_job(
         largest = max(settings.batch_size, settings.card_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     network = job.preset or (None if parent is None else find_preset(architecture_name(parent)))
+    if network in GROWTH_STEPS and not needs.gpu:
+        batch_size = scale_batch_size(state, row.name, settings, unreachable | blocked)
+        job = replace(job, batch_size=batch_size)
     reference = None if parent is None or is_new else find_reference(state, parent)
     track = training_track(job)
     plateaus = 0 if reference is None else count_plateaus(state, reference, track, job.rows_seen)

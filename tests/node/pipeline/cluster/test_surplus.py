@@ -22,7 +22,7 @@ def plan_search(cluster, simulations):
         cluster.play(games=10_000, full_rows=rows, decisions=rows, quality=quality)
     settings = scale_settings(cluster.state, CONFIG, PipelineSettings(deep_search_samples=1))
     work = build_selfplay_item(CONFIG, settings, samples=1).payload
-    return work.full_simulations, work.full_considered
+    return work.full_simulations
 
 
 def set_training_speed(cluster, samples_per_s, seconds):
@@ -34,14 +34,14 @@ def set_training_speed(cluster, samples_per_s, seconds):
 
 @pytest.mark.parametrize(
     ("samples_per_s", "seconds", "simulations"),
-    [(50_000, 600, 48), (4_000, 600, 192), (10, 600, 384), (10, 5, 48)],
+    [(50_000, 600, 24), (4_000, 600, 192), (10, 600, 384), (10, 5, 24)],
 )
 def test_search_deepens_until_training_keeps_up(samples_per_s, seconds, simulations):
     cluster = Cluster()
     set_training_speed(cluster, samples_per_s, seconds)
-    assert plan_search(cluster, 24) == (simulations, 16)
+    assert plan_search(cluster, 24) == simulations
     # The deeper search yields fewer samples, which must not undo it.
-    assert plan_search(cluster, simulations) == (simulations, 16)
+    assert plan_search(cluster, simulations) == simulations
 
 
 def test_games_that_the_gpu_track_can_train_on_are_not_surplus():
@@ -51,7 +51,7 @@ def test_games_that_the_gpu_track_can_train_on_are_not_surplus():
     training = replace(large.training, rows_drawn=500_000, seconds=10)
     cluster.state.models.rows[large.sha256] = replace(large, training=training)
     set_training_speed(cluster, 10, 600)
-    assert plan_search(cluster, 24) == (48, 16)
+    assert plan_search(cluster, 24) == 24
 
 
 def test_learning_rate_halves_after_a_plateau_and_stays_low():

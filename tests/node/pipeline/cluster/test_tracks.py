@@ -194,9 +194,9 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_
         cluster.play(
             games=10_000, full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0)
         )
-    scaled, search = scale_settings(cluster.state, CONFIG, settings), {8: 2, 64: 4}.get(scale, 1)
-    assert scaled.full_simulations == 12 * search
-    assert scaled.fit_most_rows == 40_000 * scale // search
-    assert scaled.window_start_rows == min(250_000, 20_000 * scale // search)
+    scaled = scale_settings(cluster.state, CONFIG, settings)
+    assert scaled.full_simulations == 12
+    assert scaled.fit_most_rows == 40_000 * scale
+    assert scaled.window_start_rows == min(250_000, 20_000 * scale)
     fixed = replace(settings, scale_with_throughput=False)
     assert scale_settings(cluster.state, CONFIG, fixed) == fixed

@@ -404,7 +404,7 @@ def test_panel_certifies_a_match_at_equal_time() -> None:
     state = reload(cluster.state)
     works = (item.payload for item in state.work.matching(CONFIG, "evaluation"))
     assert {it.opponent: it.budgets for it in works} == {
-        holder: (85, 256),
+        holder: (91, 256),
         "heuristic-2": (32, 32),
     }
     matches = state.models.rows[model].matches

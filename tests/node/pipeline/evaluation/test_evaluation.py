@@ -295,7 +295,7 @@ def test_candidate_waits_while_evaluation_is_over_budget() -> None:
     assert schedule_evaluations(ledger.state, no_budget) == []
 
 
-@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3 / 4), (32, 2 / 10 / 4)])
+@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3 / 4), (32, 1 / 3 / 4)])
 def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
@@ -303,7 +303,7 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger.do(msgspec.structs.replace(join_command("n"), boot_record=make_boot(abilities=machine)))
     ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    # Two training jobs (on 1 of 4 or 2 of 32 slots) and one discounted match, all equally long.
+    # Two training jobs (on one slot each) and one discounted match, all equally long.
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):

@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
@@ -41,7 +42,45 @@ def test_one_node_trains_both_tracks_concurrently_with_few_slots_for_the_small_o
     jobs = {track: cluster.do(job).item for track, job in cluster.plan().items()}
     assert set(cluster.ledger.claim(slots=2, node="gpu").items) == set(jobs.values())
     items = cluster.state.work.rows
-    assert [count_required_slots(items[jobs[track]], 64) for track in ("", "gpu")] == [2, 16]
+    assert [count_required_slots(items[jobs[track]], 64) for track in ("", "gpu")] == [1, 16]
+
+
+def start_selfplay(cluster, jobs):
+    for _ in range(jobs):
+        cluster.ledger.add()
+        assert cluster.ledger.claim(node="large").items
+
+
+@pytest.mark.parametrize(
+    ("slots", "playing", "settings", "threads"),
+    [
+        (16, 4, {}, 1),
+        (16, 5, {}, 2),
+        (16, 16, {}, 4),
+        (64, 64, {}, 8),
+        (16, 16, {"scale_with_throughput": False}, 1),
+        (16, 16, {"network": "tiny"}, 1),
+    ],
+)
+def test_small_model_trains_on_the_threads_that_its_games_need(slots, playing, settings, threads):
+    cluster = Cluster(**settings)
+    cluster.join("large", slots=slots, cores=slots, core_gflops=100)
+    start_selfplay(cluster, playing)
+    job = cluster.plan()[""]
+    assert job.payload.batch_size == 128 * threads
+    assert job.payload.learning_rate == pytest.approx(3e-3 * threads**0.5)
+    item = cluster.state.work.rows[cluster.do(job).item]
+    assert [count_required_slots(item, it) for it in (slots, 4)] == [threads, min(threads, 2)]
+
+
+def test_threads_are_limited_by_the_largest_node_that_can_train_and_the_job_goes_there():
+    cluster = Cluster()
+    cluster.join("large", slots=64, cores=64, kinds=("selfplay",))
+    cluster.join("medium", slots=12, cores=12, core_gflops=100)
+    start_selfplay(cluster, 64)
+    job = cluster.plan()[""]
+    assert (job.payload.batch_size, job.target) == (6 * 128, "medium")
+    assert cluster.plan(frozenset({"medium"}))[""].payload.batch_size < 6 * 128
 
 
 def test_configurations_spread_over_the_fast_nodes():

@@ -19,6 +19,8 @@ MIN_BATCH_S: Final = 0.002
 MIN_BATCH_POSITIONS: Final = 64
 """One request of a self-play job, which is never split."""
 MAX_BATCH_POSITIONS: Final = 2_048
+SERIAL_FRACTION: Final = 0.26
+"""Of training `scout`. It was measured with two threads, and is assumed for more."""
 JOB_STARTUP_S: Final = 0.5
 TRAINING_STARTUP_S: Final = 5.0
 EVALUATIONS_PER_OPENING: Final = 1.4

@@ -251,6 +251,7 @@ class Host(Worker):
         parent = state.models.rows.get(work.parent or "")
         preset = work.preset or find_preset(parent and architecture_name(parent))
         cost = SERVING_COSTS[Config.parse(config).board].get(preset, 1.0)
+        cost *= costs.SERIAL_FRACTION + (1 - costs.SERIAL_FRACTION) / slots
         demand = Demand(cost * board.scout_training_us / 1e6)
         if item.needs.gflop and not self.kind.gpu_speed:
             demand = Demand(TRAINING_FLOPS_FACTOR * _estimate_gpu_model_on_cpu_s(config) / slots)
