@@ -30,8 +30,6 @@ MAX_WINDOW_START: Final = 250_000
 SELFPLAY_JOBS_PER_THREAD: Final = 4
 """One training thread keeps up with about three cores at 12 simulations, and five at 24."""
 MAX_TRAINING_THREADS: Final = 8
-TARGET_TRAINING_LOAD: Final = 0.8
-"""The search deepens until training needs at most this fraction of its time."""
 MAX_SURPLUS_SIMULATIONS: Final = 384
 """KataGo averages about 400 simulations per move."""
 TIMED_JOBS: Final = 10
@@ -116,10 +114,9 @@ def scale_settings(
     counted = count_lineage_samples(state, config, settings)
     simulations = scale_search_budget(settings, config, counted).full_simulations
     if (capacity := measure_training_capacity(state, config)) is not None:
-        # Games that training cannot use would only fill the disks.
-        needed = rate * settings.max_reuse / (TARGET_TRAINING_LOAD * capacity)
-        while simulations * search < min(needed, MAX_SURPLUS_SIMULATIONS):
-            search *= 2
+        # Games that training cannot use would only fill the disks. Rounding down keeps it busy.
+        affordable = min(MAX_SURPLUS_SIMULATIONS, rate * settings.max_reuse / capacity)
+        search = max(1, int(affordable / simulations))
     samples = max(1, scale // search)
     window = settings.window_start_rows
     return replace(

@@ -34,9 +34,9 @@ def set_training_speed(cluster, samples_per_s, seconds):
 
 @pytest.mark.parametrize(
     ("samples_per_s", "seconds", "simulations"),
-    [(50_000, 600, 24), (4_000, 600, 192), (10, 600, 384), (10, 5, 24)],
+    [(50_000, 600, 24), (4_000, 600, 72), (10, 600, 384), (10, 5, 24)],
 )
-def test_search_deepens_until_training_keeps_up(samples_per_s, seconds, simulations):
+def test_search_deepens_only_as_long_as_training_stays_busy(samples_per_s, seconds, simulations):
     cluster = Cluster()
     set_training_speed(cluster, samples_per_s, seconds)
     assert plan_search(cluster, 24) == simulations
