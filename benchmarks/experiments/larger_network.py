@@ -1,19 +1,21 @@
 """Train grown copies of a built-in model on the same samples, and play them against a control.
 
-    python -m benchmarks.experiments.larger_network --out DIR [--games 12500 50000]
+    python -m benchmarks.experiments.larger_network --out DIR [--games 12500 40000] [--chart FILE]
 
 The built-in `hex8_2p` model plays the games. A copy of each size then draws the same samples, with
 a learning rate that falls to zero over the second half. The first size is the control. Each other
 size plays it at equal simulations, and the best one also at equal time, which is measured without
 batching as in `ringrift serve`. Everything runs on one core and is saved in DIR, so the same
-command resumes an interrupted run.
+command resumes an interrupted run. `--chart` needs `pip install matplotlib`.
 """
 
 import argparse
+import math
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import torch
 from msgspec.structs import replace
@@ -41,12 +43,28 @@ JOBS = 8
 LEARNING_RATE = 0.001
 SIMULATIONS = 8
 MATCH_GAMES = 4_000
-EQUAL_TIME_GAMES = {256: 1_000, 2_048: 400}
-"""The length of the equal-time matches, by the simulations of the control."""
+EQUAL_TIME_SIMULATIONS = (256, 2_048)
+"""The control's budgets in the equal-time matches."""
 MATCH_PARTS = 20
 """Each part of a match is saved when it ends."""
 TIMED_GAMES = 2
 TIMING_ROUNDS = 3
+
+
+class Lead(NamedTuple):
+    """An Elo difference, and half the width of its 95% interval."""
+
+    elo: float
+    margin: float
+
+
+class Result(NamedTuple):
+    """A trained copy, its CPU time of training, and its lead over the built-in model."""
+
+    size: str
+    model: Path
+    seconds: float
+    lead: Lead
 
 
 def grow(size: str, directory: Path) -> Weights:
@@ -165,9 +183,9 @@ def play_as_served(
 
 def run_match(
     label: str, play: Callable[[int, int], Histogram], games: int, directory: Path
-) -> float:
-    """Play or load a match, print its result, and return the first player's Elo lead."""
-    name = label.replace(" ", "-")
+) -> Lead:
+    """Play or load a match, print its result, and return the first player's lead."""
+    name = f"{label.replace(' ', '-')}-{games}"
     parts = [
         load_or_compute(
             directory / f"{name}-{seed}.json", Histogram, play, games // MATCH_PARTS, seed
@@ -179,38 +197,45 @@ def run_match(
     assert lead is not None
     elo = f"{lead.elo:+.0f} [{lead.low:.0f}, {lead.high:.0f}] Elo"
     print(f"  {label}: {elo}, {format_win_rate(histogram)}", flush=True)
-    return lead.elo
+    return Lead(lead.elo, (lead.high - lead.low) / 2)
 
 
 def compare_sizes(
     sizes: Sequence[str], games: int, reuse: float, out: Path
-) -> tuple[Path, Path, Weights]:
-    """Train and play each size. Return the best model, the control and a shard of the games."""
+) -> tuple[list[Result], Weights]:
+    """Train and play each size. Return the results, the control's first, and a shard."""
     shards, samples = play_builtin_games(CONFIG.name, games, out / "games", is_mature=True)
     print(f"{games:,} games have {samples:,} samples", flush=True)
-    models: list[Path] = []
-    leads: dict[Path, float] = {}
+    results: list[Result] = []
     for size in sizes:
         directory = out / f"{games}-games" / size
-        results = train(size, shards, samples, reuse, directory, out / "samples")
-        last = results[-1]
+        jobs = train(size, shards, samples, reuse, directory, out / "samples")
+        seconds = sum(job.seconds for job in jobs)
+        last = jobs[-1]
         print(
-            f"{size}: {sum(it.seconds for it in results):.0f} CPU seconds of training, "
+            f"{size}: {seconds:.0f} CPU seconds of training, "
             f"validation losses {last.holdout_policy_loss:.4f} and {last.holdout_value_loss:.4f}",
             flush=True,
         )
         model = Path(last.path)
-        name, opponent = ("the control", models[0]) if models else ("built-in", BUILTIN)
+        name, opponent = ("the control", results[0].model) if results else ("built-in", BUILTIN)
         play = partial(play_at_equal_simulations, model, opponent)
-        leads[model] = run_match(f"against {name}", play, MATCH_GAMES, directory)
-        models.append(model)
-    return max(models[1:], key=leads.__getitem__), models[0], shards[0]
+        lead = run_match(f"against {name}", play, MATCH_GAMES, directory)
+        if results:
+            control = results[0].lead
+            lead = Lead(control.elo + lead.elo, math.hypot(control.margin, lead.margin))
+        results.append(Result(size, model, seconds, lead))
+    return results, shards[0]
 
 
-def compare_at_equal_time(model: Path, control: Path, shard: Weights) -> None:
+def compare_at_equal_time(
+    model: Path, control: Path, shard: Weights, lengths: Sequence[int]
+) -> None:
     print(f"{model.parent.name} at equal time", flush=True)
     positions = list_decisions(shard)
-    for simulations, games in EQUAL_TIME_GAMES.items():
+    for simulations, games in zip(EQUAL_TIME_SIMULATIONS, lengths, strict=True):
+        if not games:
+            continue
         saved = model.parent / f"budget-{simulations}.json"
         budget, ratio = load_or_compute(
             saved, tuple[int, float], find_equal_budget, model, control, positions, simulations
@@ -220,22 +245,49 @@ def compare_at_equal_time(model: Path, control: Path, shard: Weights) -> None:
         run_match(f"{budget} against {simulations}", play, games, model.parent)
 
 
+def draw_chart(results: Sequence[Result], path: Path) -> None:
+    from matplotlib import pyplot
+
+    pyplot.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "ringrift"})
+    figure, axes = pyplot.subplots(figsize=(7, 3.4), layout="constrained")
+    for size in dict.fromkeys(it.size for it in results):
+        points = [(it.seconds / 60, *it.lead) for it in results if it.size == size]
+        minutes, elos, margins = zip((0, 0, 0), *points, strict=True)
+        axes.errorbar(minutes, elos, margins, marker="o", capsize=3, label=size.replace("x", " × "))
+    axes.set(xlabel="CPU minutes of training", ylabel="Elo against the built-in model")
+    axes.grid(alpha=0.3)
+    axes.legend(title="Blocks × channels", loc="upper left")
+    figure.savefig(path, metadata={"Date": None})
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--out", type=Path, required=True, help="directory for the saved jobs")
     parser.add_argument(
-        "--games", type=int, nargs="+", default=[12_500, 50_000], help="self-play games of each run"
+        "--games", type=int, nargs="+", default=[12_500, 40_000], help="self-play games of each run"
     )
     parser.add_argument(
         "--sizes", nargs="+", default=["2x32", "4x32", "4x64"], help="blocks and channels"
     )
     parser.add_argument("--reuse", type=float, default=3.0, help="draws per sample")
+    parser.add_argument(
+        "--timed-games",
+        type=int,
+        nargs=2,
+        default=[1_000, 400],
+        help="games in the time of 256 and of 2,048 simulations; 0 skips a match",
+    )
+    parser.add_argument("--chart", type=Path, help="draw the results in this SVG file")
     options = parser.parse_args()
     torch.set_num_threads(1)
     retain_freed_memory()
     out = options.out.resolve()
     runs = [compare_sizes(options.sizes, games, options.reuse, out) for games in options.games]
-    compare_at_equal_time(*runs[-1])
+    if options.chart:
+        draw_chart([result for results, _ in runs for result in results], options.chart)
+    (control, *grown), shard = runs[-1]
+    best = max(grown, key=lambda result: result.lead.elo)
+    compare_at_equal_time(best.model, control.model, shard, options.timed_games)
 
 
 if __name__ == "__main__":

@@ -41,7 +41,9 @@ SMALL_RUNS = {
     "experiments.first_job": f"--model {MODEL} --configs hex8_2p --games 4 --out OUT",
     "experiments.first_turn": "builtin --openings 2 --simulations 2",
     "experiments.heuristic": "--config hex8_2p --games 4",
-    "experiments.larger_network": "--games 60 --sizes 2x32 4x32 --reuse 0.5 --out OUT",
+    "experiments.larger_network": (
+        "--games 60 --sizes 2x32 4x32 --reuse 0.5 --timed-games 2 0 --out OUT"
+    ),
     "experiments.promotion": "--challengers 10",
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
     "experiments.rating_agreement": "OUT builtin --config hex8_2p --selfplay-s 10 --games 4",
@@ -56,7 +58,7 @@ SMALL_CONSTANTS = {
         "JOBS": 1,
         "MATCH_GAMES": 2,
         "MATCH_PARTS": 1,
-        "EQUAL_TIME_GAMES": {8: 2},
+        "EQUAL_TIME_SIMULATIONS": (8, 16),
         "TIMED_GAMES": 1,
     },
     "experiments.value_loss": {"GAMES": 4},
