@@ -6,10 +6,10 @@ import pytest
 
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import Preset
+from ringrift.wire.presets import GPU_ONLY_PRESETS
 from tests.support.integration.architectures import (
     CONFIG,
     LEARNING_TIMEOUT_S,
-    SMALL_PRESETS,
     assert_architecture_works,
     list_sources,
 )
@@ -56,6 +56,6 @@ def test_larger_model_takes_over_and_learning_survives_the_gpu(network: Network)
     assert not [item for item in cluster.state().work.rows.values() if item.state == "failed"]
 
 
-@pytest.mark.parametrize("preset", [it for it in get_args(Preset) if it not in SMALL_PRESETS])
+@pytest.mark.parametrize("preset", [it for it in get_args(Preset) if it in GPU_ONLY_PRESETS])
 def test_large_architecture_trains_is_evaluated_and_plays(network: Network, preset: Preset) -> None:
     assert_architecture_works(network, preset)

@@ -218,7 +218,7 @@ def test_feedback_loops_read_as_signal_effect_and_state(cluster):
     velocity, promotion = screen.find_line("Elo velocity"), screen.find_line("promotion →")
     assert "+2 Elo per slot-hour" in velocity and "share ×1.25" in velocity and " on" in velocity
     assert "if on" in promotion and " off" in promotion
-    assert "no data yet" in screen.find_line("plateau")
+    assert "no data yet" in screen.find_line("network size")
 
 
 def test_feedback_loops_show_their_cause_and_every_adjustment(cluster):

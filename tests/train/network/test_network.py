@@ -15,6 +15,7 @@ from ringrift.train.network import (
     build_board,
     initial_network,
 )
+from ringrift.wire.presets import GROWTH_STEPS
 
 HEX8 = Config.parse("hex8_2p")
 HEADS = ("owner", "eliminations")
@@ -52,7 +53,7 @@ BOARDS = ("square8_4p", "hex8_2p", "square19_3p", "hexagonal_4p")
             (board, preset)
             for board in BOARDS
             for preset in PRESETS
-            if preset not in ("tiny", "scout", "scout64")
+            if preset not in ("tiny", *GROWTH_STEPS)
         ),
         *((config.name, "tiny") for config in CONFIGS),
     ],
@@ -97,6 +98,7 @@ def test_parameter_counts_match_the_documentation():
     """docs/reference/networks.md lists these counts, in millions, for hex8_2p."""
     expected = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
     expected |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
+    expected |= {"scout32": 0.07, "scout48": 0.15}
     assert set(expected) == set(PRESETS)
     board = build_board(tables_for(HEX8))
     for preset, millions in expected.items():

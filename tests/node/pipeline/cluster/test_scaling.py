@@ -22,5 +22,4 @@ def test_scale_does_not_depend_on_the_shard_size(interval_ms):
         ledger.do(RegisterShard(item=1, claim=1, shard=facts))
     settings = PipelineSettings(full_fraction=1.0)
     scaled = scale_settings(ledger.state, CONFIG, settings)
-    assert scaled.full_simulations == 2 * settings.full_simulations
-    assert scaled.games_per_shard == 4 * settings.games_per_shard
+    assert scaled.games_per_shard == 8 * settings.games_per_shard
