@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ringrift.node.state.work import EvaluationWork, Item, Kind, SelfplayWork
+from ringrift.node.state.work import EqualTime, EvaluationWork, Item, Kind, SelfplayWork
 
 
 class WorkGroup(NamedTuple):
@@ -18,6 +18,7 @@ class WorkGroup(NamedTuple):
         is_large: Whether their model is large, as defined by `Needs.is_large`.
         opponent: The opponent of a promotion match, or None for other work.
         is_automatic_rating: Whether they are rating matches that the leader has queued.
+        timed_candidate: The candidate of a match at equal time, or None for other work.
     """
 
     node: str
@@ -25,6 +26,7 @@ class WorkGroup(NamedTuple):
     is_large: bool
     opponent: str | None
     is_automatic_rating: bool
+    timed_candidate: str | None
 
 
 class WorkTime(NamedTuple):
@@ -75,6 +77,9 @@ def _find_group(item: Item) -> WorkGroup:
         is_large=item.needs.is_large,
         opponent=None if match is None or match.rating else match.opponent,
         is_automatic_rating=match is not None and match.rating == "automatic",
+        timed_candidate=match.candidate
+        if match and isinstance(match.simulations, EqualTime)
+        else None,
     )
 
 

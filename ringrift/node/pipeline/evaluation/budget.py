@@ -10,6 +10,7 @@ from msgspec import UNSET
 from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.evaluation.matches import Challenge, choose_equal_time
+from ringrift.node.pipeline.models.growth import is_from_trial
 from ringrift.node.pipeline.models.ratings import UNRATED
 from ringrift.node.pipeline.training.trainers import count_training_slots
 from ringrift.node.runtime.settings import PipelineSettings
@@ -50,11 +51,11 @@ def may_start_match(
 ) -> bool:
     """Return whether the evaluation budget allows a candidate's next match.
 
-    There are two exceptions: a likely winner does not wait, and some matches cost less. A
+    A likely winner and a growth trial do not wait, and some matches cost less. A
     deadline that overrides the budget would let a small fleet spend most of its time on large
     boards' matches.
     """
-    if is_likely_winner(state, challenge, ratings):
+    if challenge.decides_trial or is_likely_winner(state, challenge, ratings):
         return True
     spent = measure_core_time(state, challenge.model.config)
     return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, settings.evaluation_share)
@@ -128,7 +129,7 @@ def measure_core_time(state: ClusterState, config: str) -> CoreTime:
         core_s = max(time.ms / 1000, simulation_s * time.simulations) * _count_cores(state, group)
         if group.is_automatic_rating:
             rating_s += core_s
-        elif group.opponent is None:
+        elif group.opponent is None or is_from_trial(state, group.timed_candidate):
             other_s += core_s  # Requested matches count here, or they could use up the budget.
         else:
             charged_s = core_s / (DISCOUNT_FACTOR if _is_discounted(state, group.opponent) else 1)

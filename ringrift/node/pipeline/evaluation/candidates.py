@@ -147,9 +147,9 @@ class Candidates:
         configs = (config for config in pipeline.configs if config not in unstarted)
         for config in filter(self._state.configs.is_active, configs):
             for challengers, skipped in list_queues(self._state, config):
+                if challengers and (reason := self._check_superseded(*challengers)):
+                    skipped.append((challengers.pop(0).model, reason))
                 if len(challengers) > 1:
-                    if reason := self._check_superseded(*challengers):
-                        skipped.append((challengers.pop(0).model, reason))
                     challengers.sort(key=self._rank)
                 yield next(iter(challengers), None), skipped
 
@@ -164,19 +164,22 @@ class Candidates:
         )
 
     def _check_superseded(self, current: Challenge, *waiting: Challenge) -> str | None:
-        """Return why a test ends in favor of a newer candidate, or None if it continues."""
+        """Return why a test ends without a result, or None if it continues."""
         state = self._state
         ratings = self._evaluators.ratings
         newer = [it for it in waiting if it.model.generation > current.model.generation]
-        if not newer or not is_running(state, current):
+        if not (newer or current.decides_trial) or not is_running(state, current):
             return None
-        reason = f"superseded by generation {newer[-1].model.generation}"
+        reason = "dropped"
+        if not current.decides_trial:
+            reason = f"superseded by generation {newer[-1].model.generation}"
         if not self._has_evaluator(current) and any(map(self._has_evaluator, newer)):
             return f"{reason}, because no node can play its matches"
         games = self._choose_source(current).count_undecided_games()
         if not games or is_likely_winner(state, current, ratings):
             return None
-        if games >= CLOSE_TEST_GAMES or any(is_likely_winner(state, it, ratings) for it in newer):
+        is_overtaken = any(is_likely_winner(state, it, ratings) for it in newer)
+        if games >= CLOSE_TEST_GAMES or (is_overtaken and not current.decides_trial):
             return f"{reason} after {games} games"
         return None
 

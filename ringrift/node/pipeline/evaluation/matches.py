@@ -17,6 +17,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
+    GROWTH_TRACK,
     EqualTime,
     EvaluationWork,
     Item,
@@ -40,6 +41,10 @@ class Challenge(NamedTuple):
     model: Model
     title: TitleName
     holder: str | None
+
+    @property
+    def decides_trial(self) -> bool:
+        return self.title == CPU_CHAMPION and self.model.track == GROWTH_TRACK
 
 
 def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
