@@ -58,9 +58,7 @@ class AnalyzerCache:
         network_bytes = sum(tensor.nbytes for tensor in network.state_dict().values())
         copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
         self._weight_bytes = copies * network_bytes
-        fields = asdict(network.architecture).items()
-        steps = (it for it in GROWTH_STEPS if PRESETS[it].items() <= fields)
-        self._growth_step: Preset | None = next(steps, None)
+        self._growth_step: Preset | None = _find_growth_step(network)
 
     def __reduce__(self) -> tuple[object, ...]:
         # `multiprocessing` would move the tensors to shared memory, and open a file for each.
@@ -134,6 +132,14 @@ class AnalyzerCache:
         self._analyzers.pop(rules, None)
         if (lease := self._leases.pop(rules, None)) is not None:
             lease.release()
+
+
+def _find_growth_step(network: Network) -> Preset | None:
+    fields = asdict(network.architecture).items()
+    for preset in GROWTH_STEPS:
+        if PRESETS[preset].items() <= fields:
+            return preset
+    return None
 
 
 @default_torch_modes()
