@@ -124,15 +124,21 @@ def _build_queue(state: ClusterState, challenges: list[Challenge]) -> TitleQueue
             when = "during its test" if _has_played(model) else "before evaluation"
             skipped.append((model, f"superseded by generation {successor.generation} {when}"))
     if len(waiting) > 1:
-        waiting.sort(key=lambda it: _find_last_tested_generation(state, it.model))
+        waiting.sort(key=lambda it: _rank_turn(state, it))
     return TitleQueue(waiting if current is None else [current, *waiting], skipped)
 
 
-def _find_last_tested_generation(state: ClusterState, model: Model) -> int:
-    """Return when a track last had its turn. The track that trains fastest would take them all."""
+def _rank_turn(state: ClusterState, challenge: Challenge) -> tuple[bool, int]:
+    """Rank the tracks by their last test, or the one that trains fastest would take every turn.
+
+    A small model is last for the championship. It is already served, and it rarely beats a GPU
+    model, so its test would only delay that model's successors.
+    """
+    model = challenge.model
+    is_last = challenge.title == CHAMPION and not is_gpu_model(state, model)
     track = islice(iter_track(state, model.config, find_track(state, model)), MAX_SCANNED_MODELS)
     earlier = (other for other in track if other.generation < model.generation)
-    return next((other.generation for other in earlier if _has_played(other)), 0)
+    return is_last, next((other.generation for other in earlier if _has_played(other)), 0)
 
 
 def has_conflicting_games(state: ClusterState, challenge: Challenge) -> bool:

@@ -207,6 +207,22 @@ def test_tracks_take_turns_at_a_title_with_one_test_at_a_time():
     assert tested == ["", "scout64"] * 2
 
 
+def test_gpu_model_plays_for_the_championship_before_the_cpu_champion():
+    cluster = Cluster()
+    cluster.add_gpu()
+    models = cluster.train()
+    cluster.promote(models["gpu"])
+    reject(cluster.ledger, models[""])
+    models = cluster.train()
+    cluster.reject(models["gpu"], *EVEN)
+    previous = cluster.row.cpu_champion
+    cluster.do(c.SetCpuChampion(config=CONFIG, model=models[""], previous=previous, reason=""))
+    assert list_tested(cluster.ledger) == [models[""]]
+    newer = cluster.train()
+    reject(cluster.ledger, newer[""])
+    assert list_tested(cluster.ledger) == [newer["gpu"]]
+
+
 def test_each_title_has_a_test_at_the_same_time():
     cluster = Cluster()
     cluster.add_gpu()
