@@ -671,7 +671,8 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "own_team": "open_process_group",
     },
     "train.training.trainer": {
-        "CHECKPOINT_S": "CHECKPOINT_INTERVAL_S",
+        "CHECKPOINT_INTERVAL_S": "train.training.loop:CHECKPOINT_INTERVAL_S",
+        "CHECKPOINT_S": "train.training.loop:CHECKPOINT_INTERVAL_S",
         "FitError": "TrainingError",
         "Surroundings": "TrainingContext",
         "ROOT_VALUE_SHARE": "train.training.value_targets:ROOT_VALUE_SHARE",
