@@ -49,7 +49,7 @@ def main() -> None:
     model = builtin.get_model_path(CONFIG)
     spawn = multiprocessing.get_context("spawn")
     with tempfile.TemporaryDirectory() as out, ProcessPoolExecutor(threads, spawn) as pool:
-        shards, _ = play_builtin_games(CONFIG, GAMES, Path(out))
+        shards = play_builtin_games(CONFIG, GAMES, Path(out)).shards
         job = TrainingJob(
             config=CONFIG,
             run_id="0" * 32,

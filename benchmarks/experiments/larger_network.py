@@ -87,12 +87,20 @@ def grow(size: str, directory: Path) -> Weights:
     return Weights(file.sha256, str(file.path))
 
 
+def choose_learning_rate(progress: float) -> float:
+    return LEARNING_RATE * min(1.0, 2 * (1 - progress))
+
+
 def train(
-    size: str, shards: Sequence[Weights], samples: int, reuse: float, directory: Path, cache: Path
+    parent: Weights,
+    shards: Sequence[Weights],
+    samples: int,
+    reuse: float,
+    directory: Path,
+    cache: Path,
 ) -> list[TrainingDone]:
-    """Train a grown copy on `reuse` draws per sample, and return each job's result."""
+    """Train a model on `reuse` draws per sample, and return each job's result."""
     context = TrainingContext(lambda progress: None, lambda: False, clock=time.process_time)
-    parent = grow(size, directory)
     state = None
     results: list[TrainingDone] = []
     for number in range(JOBS):
@@ -106,7 +114,7 @@ def train(
             window_rows=samples,
             parent=parent,
             parent_state=state,
-            learning_rate=LEARNING_RATE * min(1.0, 2 * (1 - (number + 0.5) / JOBS)),
+            learning_rate=choose_learning_rate((number + 0.5) / JOBS),
             batch_size=PipelineSettings().batch_size,
             checkpoint_dir=str(directory),
             export_dir=str(cache),
@@ -204,12 +212,12 @@ def compare_sizes(
     sizes: Sequence[str], games: int, reuse: float, out: Path
 ) -> tuple[list[Result], Weights]:
     """Train and play each size. Return the results, the control's first, and a shard."""
-    shards, samples = play_builtin_games(CONFIG.name, games, out / "games", is_mature=True)
+    shards, samples, _ = play_builtin_games(CONFIG.name, games, out / "games", is_mature=True)
     print(f"{games:,} games have {samples:,} samples", flush=True)
     results: list[Result] = []
     for size in sizes:
         directory = out / f"{games}-games" / size
-        jobs = train(size, shards, samples, reuse, directory, out / "samples")
+        jobs = train(grow(size, directory), shards, samples, reuse, directory, out / "samples")
         seconds = sum(job.seconds for job in jobs)
         last = jobs[-1]
         print(

@@ -4,7 +4,7 @@ import hashlib
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -77,14 +77,14 @@ class Cluster:
         assert not isinstance(result, Refused), result
         return result
 
-    def run(self, work: c.Command, label: str = "") -> None:
-        """Queue, claim and complete an item. `label` distinguishes runs of the same payload."""
+    def run(self, work: c.Command) -> None:
+        """Queue, claim and complete an item."""
         self.apply(work)
         claimed = self.apply(c.ClaimWork(node=NODE, boot=1, kinds=WORK_KINDS, slots=1))
         assert isinstance(claimed, Claimed)
         item = self.state.work.rows[claimed.items[0]]
         # The name covers the payload, so a changed plan never reuses the results of another.
-        name = repr((self._seed, item.id, item.payload)) + label
+        name = repr((self._seed, item.id, item.payload))
         run_id = hashlib.sha256(name.encode()).hexdigest()[:32]
         path = self._directory / f"{run_id}.msgpack"
         if not path.exists():
@@ -126,8 +126,8 @@ class Cluster:
         return SavedJob(shards, outcome, time.process_time() - started)
 
 
-def import_champion(cluster: Cluster, file: Path, config: str) -> str:
-    """Make a model file the champion and self-play model of `config`, and return its hash."""
+def import_champion(cluster: Cluster, file: Path, config: str) -> None:
+    """Make a model file the champion and self-play model of `config`."""
     content = file.read_bytes()
     model = hashlib.sha256(content).hexdigest()
     cluster.blobs.copy(file, model)
@@ -144,11 +144,6 @@ def import_champion(cluster: Cluster, file: Path, config: str) -> str:
             by=NODE,
         )
     )
-    appoint_champion(cluster, model, config)
-    return model
-
-
-def appoint_champion(cluster: Cluster, model: str, config: str) -> None:
     cluster.apply(c.SetChampion(config=config, model=model, reason=NODE, by=NODE))
     for command in choose_selfplay_models(cluster.state):
         cluster.apply(command)
@@ -164,14 +159,28 @@ def play_selfplay(
         cluster.run(replace(item, payload=payload))
 
 
-def play_builtin_games(
-    config: str, games: int, directory: Path, *, is_mature: bool = False
-) -> tuple[list[Weights], int]:
-    """Return shards of a built-in model's self-play, and their number of full-search samples."""
+class PlayedGames(NamedTuple):
+    """Shards of self-play, their number of full-search samples, and the CPU time of playing."""
+
+    shards: list[Weights]
+    samples: int
+    cpu_s: float
+
+
+def play_games(
+    model: Path, config: str, games: int, directory: Path, *, is_mature: bool = False
+) -> PlayedGames:
+    """Play a model's self-play games, or load them from `directory`."""
     cluster = Cluster(directory, seed=0)
-    import_champion(cluster, builtin.get_model_path(config), config)
+    import_champion(cluster, model, config)
     settings = PipelineSettings(configs=(config,))
     play_selfplay(cluster, config, settings, games, settings.deep_search_samples * is_mature)
     shards = [shard.facts for shard in cluster.state.shards.oldest_first(config)]
     files = [Weights(shard.sha256, str(cluster.blobs.path(shard.sha256))) for shard in shards]
-    return files, sum(shard.full_rows for shard in shards)
+    return PlayedGames(files, sum(shard.full_rows for shard in shards), cluster.cpu_s)
+
+
+def play_builtin_games(
+    config: str, games: int, directory: Path, *, is_mature: bool = False
+) -> PlayedGames:
+    return play_games(builtin.get_model_path(config), config, games, directory, is_mature=is_mature)

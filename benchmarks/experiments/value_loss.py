@@ -70,7 +70,7 @@ def main() -> None:
     retain_freed_memory()
     for config in options.configs:
         games = LARGE_BOARD_GAMES if is_large_board(config.name) else GAMES
-        shards, _ = play_builtin_games(config.name, games, options.out.resolve() / config.name)
+        shards = play_builtin_games(config.name, games, options.out.resolve() / config.name).shards
         data = concatenate_datasets([build_dataset(config, *read_shard(it.path)) for it in shards])
         loss, margin = measure_loss(config, data)
         print(

@@ -38,7 +38,7 @@ SMALL_RUNS = {
     "experiments.calibrate_anchors": "--config hex8_2p --builtin --out OUT",
     "experiments.cpu_budget": "--cpu-seconds 10 --games 2 --out OUT",
     "experiments.curves": "--seeds 1",
-    "experiments.first_job": f"--model {MODEL} --configs hex8_2p --games 4 --out OUT",
+    "experiments.distillation": "--games 60 --teacher-games 20 --out OUT",
     "experiments.first_turn": "builtin --openings 2 --simulations 2",
     "experiments.heuristic": "--config hex8_2p --games 4",
     "experiments.larger_network": (
@@ -54,6 +54,7 @@ SMALL_RUNS = {
 SMALL_CONSTANTS = {
     "backup_cost": {"ARCHIVES": (100,), "DELAY_S": 0.001},
     "experiments.calibrate_anchors": {"GAMES": {"hex8": (2, 2, 2, 2)}},
+    "experiments.distillation": {"SAMPLES_PER_ROUND": 500},
     "experiments.larger_network": {
         "JOBS": 1,
         "MATCH_GAMES": 2,
@@ -91,8 +92,10 @@ def test_every_standalone_script_has_a_small_run():
 @pytest.mark.parametrize("name", SMALL_RUNS)
 def test_small_run_prints_results(name, tmp_path):
     program = (
-        f"import benchmarks.{name} as script\n"
-        f"vars(script).update({SMALL_CONSTANTS.get(name, {})})\n"
+        f"import sys, benchmarks.{name} as script\n"
+        f"for name, constants in {SMALL_CONSTANTS}.items():\n"
+        "    if module := sys.modules.get('benchmarks.' + name):\n"
+        "        vars(module).update(constants)\n"
         "raise SystemExit(script.main())"
     )
     arguments = [tmp_path / "out" if it == "OUT" else it for it in SMALL_RUNS[name].split()]
