@@ -117,12 +117,15 @@ def _describe_disk_shortage(free_bytes: int | None, needed_bytes: int, use: str)
 
 
 def choose_kinds(
-    circuits: Mapping[Kind, CircuitState], recently_started: AbstractSet[Kind]
+    circuits: Mapping[Kind, CircuitState],
+    recently_started: AbstractSet[Kind],
+    running: AbstractSet[Kind] = frozenset(),
 ) -> tuple[tuple[Kind, ...], bool]:
     """Choose which kinds of pending work to claim, given the states of their circuit breakers.
 
     A half-open breaker allows one trial item, unless its kind is in `recently_started`. A trial of
     preemptible work waits until nothing else is pending, because it would be preempted immediately.
+    Matches go before training, unless a match is `running` and no training job is.
 
     Returns:
         The kinds to claim, and whether to claim only one item.
@@ -135,9 +138,10 @@ def choose_kinds(
     )
     protected: list[Kind] = [kind for kind in closed + trials if not HANDLERS[kind].preemptible]
     if any(HANDLERS[kind].multi_slot for kind in protected):
-        # Matches go first, because their budget limits them. If training went first, a node that
-        # is sent more samples than it can train on would never play its panel tasks.
-        return (min(protected, key=lambda kind: HANDLERS[kind].multi_slot),), True
+        # A small node can be sent more of either kind than it can run, so a fixed order would
+        # starve its panel tasks, or else leave its GPU idle.
+        first = min(protected, key=lambda kind: (kind in running, HANDLERS[kind].multi_slot))
+        return (first,), True
     for kind in trials:
         if not HANDLERS[kind].preemptible:
             return (kind,), True

@@ -344,7 +344,8 @@ class Worker:
             kind: self._circuits.state(kind, now) for kind in claimable
         }
         recently_started = set[Kind](kind for kind, _ in self._list_recently_started())
-        kinds, single_item = choose_kinds(circuits, recently_started)
+        running = set[Kind](attempt.item.kind for attempt in self._attempts.values())
+        kinds, single_item = choose_kinds(circuits, recently_started, running)
         if claimable and not kinds:
             return self._circuits.describe(claimable[0], now)
         # Do not reuse an exited job's slot until its result, which may be a failure, is recorded.

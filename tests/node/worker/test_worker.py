@@ -20,6 +20,7 @@ from ringrift.node.state.commands import (
     RegisterShard,
     SetNodeMode,
 )
+from ringrift.node.state.work import EvaluationWork
 from ringrift.node.worker.attempt import REGISTER_TIMEOUT_S
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS
@@ -29,7 +30,7 @@ from ringrift.node.worker.workspace import (
     fetch_without_peers,
 )
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.state.cluster import join_command, shard, training
+from tests.support.node.state.cluster import join_command, sha, shard, training
 from tests.support.node.worker.harness import NODE, open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until
@@ -96,6 +97,23 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
             await sleep_until(lambda: worker.slots.busy == count_selfplay() == 7)
         # The preempted job had registered games, so its item counts as completed.
         assert sorted(node.item(item).state for item in games) == ["claimed"] * 7 + ["completed"]
+
+
+@pytest.mark.parametrize(("slots", "expected"), [(1, []), (2, ["training"])])
+async def test_matches_go_first_but_leave_a_slot_for_training(tmp_path, slots, expected):
+    async def fetch_forever(*_):
+        await trio.sleep_forever()
+
+    async with open_node(tmp_path) as node:
+        await node.set_selfplay_model(sha(2))
+        await node.add(training((sha(1),)), priority=100)
+        for opponent in ("heuristic-2", "random-1"):
+            await node.add(EvaluationWork(sha(2), opponent, 20, 8))
+        worker = node.worker("good", 0.0, slots=slots, fetch=fetch_forever)
+        async with node.run_worker(worker):
+            await sleep_until(lambda: len(list(node.state.work.claimed())) == slots)
+            kinds = sorted(item.kind for item in node.state.work.claimed())
+        assert kinds == ["evaluation", *expected]
 
 
 @pytest.mark.extended

@@ -143,7 +143,8 @@ class Worker(Node):
         circuits: dict[Kind, CircuitState] = {
             kind: self._circuits.state(kind, self.cluster.now) for kind in claimable
         }
-        return choose_kinds(circuits, {job.item.kind for job in self.running})
+        running = set[Kind](job.item.kind for job in self.running)
+        return choose_kinds(circuits, running, running)
 
     def _preempt(self, workers: int, urgent: list[Item]) -> None:
         now = self.cluster.now
