@@ -11,16 +11,24 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
 from ringrift import consensus
-from ringrift.consensus import Certificate, CertificateError, Evidence, verify_promotion
+from ringrift.consensus import (
+    Certificate,
+    CertificateError,
+    Evidence,
+    propose_promotion,
+    verify_promotion,
+)
 from ringrift.node.net import credentials
 from ringrift.node.net.endorsements import sign_endorsement
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, Token, write_token
 from ringrift.wire.panels import MatchTotals
+from ringrift.wire.views import MemberView
 from ringrift.wire.votes import sign_vote
 from tests.cli.test_model_verify import CERTIFICATE, EVIDENCE, KEYS, TERMS, export, list_members
 from tests.support import paths
 from tests.support.cli import ringrift
+from tests.support.node.hashgraph.panel_trials import Trial, make_terms
 
 # The signer has expired by the time that any of these tests can run.
 CREATED = dt.datetime(2026, 1, 2, tzinfo=dt.UTC)
@@ -132,6 +140,16 @@ def test_damaged_endorsement_is_rejected(field: str) -> None:
         with pytest.raises(CertificateError):
             endorsement = replace(genuine, **{field: damaged})
             verify_promotion(CERTIFICATE, endorsement=endorsement, root=ROOT_PEM)
+
+
+def test_seats_without_a_vote_count_towards_the_quorum(tmp_path: Path) -> None:
+    terms = make_terms(5)
+    evidence = propose_promotion(terms, Trial(1, terms, 200).run().stages)
+    listed = list_members(tmp_path, terms.members).read_bytes()
+    first, *others = msgspec.json.decode(listed, type=list[MemberView])
+    verify_promotion(certify(evidence, 4), members=[first, *others])
+    with pytest.raises(CertificateError, match="3 of 5"):
+        verify_promotion(certify(evidence, 4), members=[replace(first, revoked=True), *others])
 
 
 @pytest.mark.extended

@@ -223,6 +223,18 @@ def test_repeated_restore_repairs_local_files(site: Site) -> None:
 
 
 @pytest.mark.extended
+def test_node_with_a_later_state_gets_the_files_of_that_state(site: Site) -> None:
+    run(0, "restore", "nas", *TARGET)
+    finish_cluster_switch(NEW)
+    (NEW.data / "restore.json").unlink(missing_ok=True)  # Early releases wrote no journal.
+    (site.nas / site.latest.name).unlink()
+    shutil.rmtree(NEW.blobs)
+    NEW.blobs.mkdir()
+    run(0, "restore", "nas", *TARGET)
+    assert restored_games() == 64
+
+
+@pytest.mark.extended
 def test_foreign_node_needs_replace_flag_and_keeps_its_data(site: Site) -> None:
     other = other_cluster()
     run(0, "restore", other.nas, "--data", "new", "--confirm", "cdcdcdcd")

@@ -174,11 +174,18 @@ def test_retention_deletes_oldest_unneeded_files_but_keeps_recent_ones() -> None
     assert select_for_deletion(linked, RetentionPolicy(EMPTY, {sha(8)}, 0), now_s) == []
 
 
-async def test_optimizer_state_added_after_scan_is_not_obsolete(
-    tmp_path: Path, autojump_clock: MockClock
+@pytest.mark.parametrize("when", ["during", "after"])
+async def test_optimizer_state_that_a_scan_missed_is_not_obsolete(
+    tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, when: str
 ) -> None:
-    """Training can submit an optimizer state between scans, and the next job needs it."""
+    """Training can submit an optimizer state at any time, and the next job needs it."""
     ledger = Ledger.bootstrap()
+    list_needed_files = type(ledger.state).needed_files
+
+    def list_and_publish(state):
+        yield from list_needed_files(state)
+        if sha(14) not in state.models.rows:
+            ledger.publish(14, state=sha(114))
 
     async def propose(command: c.Command) -> object:
         return ledger.apply(command)
@@ -193,10 +200,13 @@ async def test_optimizer_state_added_after_scan_is_not_obsolete(
     for number in range(10, 14):
         model = ledger.publish(number, state=sha(100 + number))
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=REJECTED))
+    if when == "during":
+        monkeypatch.setattr(type(ledger.state), "needed_files", list_and_publish)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(loop.run, LoopReporter(LoopRecord(), VirtualClock(), lambda: None))
         await trio.sleep(1)
-        ledger.publish(14, state=sha(114))
+        if when == "after":
+            ledger.publish(14, state=sha(114))
         await trio.sleep(1)
         assert loop.obsolete == {sha(110), sha(111)}
         nursery.cancel_scope.cancel()

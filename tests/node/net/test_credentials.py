@@ -61,6 +61,25 @@ def test_mismatched_certificate_and_key_are_rejected(tmp_path: Path) -> None:
         own.read(tmp_path)
 
 
+@pytest.mark.parametrize("name", [own.SIGNER_KEY, own.SIGNER])
+def test_crash_while_replacing_a_signer_leaves_no_signer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    created, root = own.create_cluster_credentials("v", NOW)
+    own.write(tmp_path, created)
+
+    def crash(path: Path, content: bytes) -> None:
+        if name == own.SIGNER_KEY or path.name != name:
+            write_private_file(path, content)
+        if path.name == name:
+            raise OSError("power cut")
+
+    monkeypatch.setattr(own, "write_private_file", crash)
+    with pytest.raises(OSError):
+        own.write_signer(tmp_path, certificates.create_signer(root, "v", NOW))
+    assert own.read(tmp_path).signer is None
+
+
 TOKEN = Token("ab" * 16, (Place("10.0.0.7", 8775), Place("::1", 1)), "PEM", bytes(range(32)))
 
 

@@ -113,6 +113,7 @@ async def test_non_voter_needs_an_unused_token_for_its_role(tmp_path: Path) -> N
         for wrong in (b"x" * 32, reusable, await server.token("viewer")):
             assert await reissue(server, operator, wrong) == 403
         secret = await server.token("operator")
+        assert await reissue(server, worker, secret) == 403  # This must not use up the token.
         statuses = []
 
         async def use_token() -> None:

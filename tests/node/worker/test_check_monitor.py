@@ -214,21 +214,24 @@ async def test_accepted_mismatch_does_not_hide_a_crash(tmp_path: Path, monkeypat
     assert failure.cause == "crash"
 
 
-async def fail_without_a_leader(node: Node) -> None:
+async def fail_without_a_leader(node: Node, uptime_s: float = 60) -> None:
     node.failure = NOISE
     node.has_leader = False
     async with node.run():
         await trio.sleep(1)
         node.ledger.register(2)
         node.slots.busy = 0
-        await trio.sleep(FIRST_CHECK_S + 60)
+        while not node.checks:
+            await trio.sleep(0.1)
+        await trio.sleep(uptime_s)
     node.failure = None
     node.has_leader = True
 
 
-async def test_failure_is_recorded_after_a_restart(node: Node, autojump_clock) -> None:
+@pytest.mark.parametrize("uptime_s", [0.1, 60], ids=["while proposing", "after the timeout"])
+async def test_failure_is_recorded_after_a_restart(node: Node, uptime_s, autojump_clock) -> None:
     node.ledger.register(1)
-    await fail_without_a_leader(node)
+    await fail_without_a_leader(node, uptime_s)
     for boot, is_quarantined in ((2, True), (3, False), (4, False)):
         node.ledger.do(join_command("n", boot))
         async with node.run(boot):

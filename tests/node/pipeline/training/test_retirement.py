@@ -9,11 +9,13 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.files import RATING_OPPONENTS
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
+from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
     ledger_with_nodes,
     sha,
+    shard,
     training,
     win_promotion,
 )
@@ -52,6 +54,17 @@ def test_shards_are_retired_after_the_grace_period_and_still_count(ledger):
     assert shards_after(ledger, SMALL_WINDOW, hour=123) == 100
     assert shards_after(ledger, SMALL_WINDOW, hour=125) == 25
     assert ledger.state.shards.totals_for(CONFIG).full_rows == 16_000
+
+
+def test_older_archive_shard_is_not_retired():
+    ledger = Ledger.bootstrap()
+    archive = replace(shard(500), run_id=f"{500:016x}{ARCHIVE_RUN_SUFFIX}")
+    ledger.do(c.ImportGames(shard=archive, written_ms=0, source="old", by="n"))
+    for number in range(1, 101):
+        ledger.register(number)
+    shards_after(ledger, SMALL_WINDOW, hour=0)
+    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 26
+    assert archive.sha256 in ledger.state.shards.rows
 
 
 def test_undo_restarts_the_grace_period(ledger):
