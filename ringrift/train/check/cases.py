@@ -80,9 +80,10 @@ def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
             yield Case(f"{rule} search with lookahead {version}", search)
     for teacher in get_args(Teacher):
         yield Case(f"warm start with {teacher}", partial(_start_training, teacher=teacher))
-    # The anchors differ only in their simulations, and the first has the fewest.
-    for name in (*BASELINES, next(iter(ladder.ANCHOR_SIMULATIONS))):
-        yield Case(f"match against {name}", partial(_play_baseline, name=name))
+    # The other baselines play in warm starts or on large boards, and anchors in every check.
+    for name in BASELINES:
+        if name not in (RANDOM_NAME, *get_args(Teacher)):
+            yield Case(f"match against {name}", partial(_play_baseline, name=name))
     # Shards have no stored weights.
     for name in _cover({name: it for name, it in STRATEGIES.items() if "stored" not in it}):
         yield Case(f"{name} weighting", partial(_train_weighted, weighting=name))
