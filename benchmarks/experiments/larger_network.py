@@ -264,7 +264,7 @@ def draw_chart(results: Sequence[Result], path: Path) -> None:
         axes.errorbar(minutes, elos, margins, marker="o", capsize=3, label=size.replace("x", " × "))
     axes.set(xlabel="CPU minutes of training", ylabel="Elo against the built-in model")
     axes.grid(alpha=0.3)
-    axes.legend(title="Blocks × channels", loc="upper left")
+    axes.legend(title="Blocks × channels", loc="lower right")
     figure.savefig(path, metadata={"Date": None})
 
 
