@@ -92,6 +92,15 @@ def get_export_path(directory: Path, time_s: int) -> Path:
     return directory / f"{time_s}s.safetensors"
 
 
+def build_environment(options: argparse.Namespace) -> dict[str, str]:
+    environment = os.environ | VARIABLES | {"RINGRIFT_WORKER_SLOTS": str(options.slots)}
+    if options.emulate:
+        paths = (str(Path(__file__).with_name("emulated_host")), environment.get("PYTHONPATH"))
+        environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+        environment["EMULATED_CORES"] = str(options.slots)
+    return environment
+
+
 def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
     """Run the node until the last export, saving the progress after each poll."""
     data = options.out / "data"
@@ -100,7 +109,7 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
         (options.out / "node.log").open("a") as log,
         subprocess.Popen(
             (*command, "--port-offset", str(options.port_offset)),
-            env=os.environ | VARIABLES | {"RINGRIFT_WORKER_SLOTS": str(options.slots)},
+            env=build_environment(options),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -163,6 +172,9 @@ def main() -> None:
     parser.add_argument("--out", type=Path, required=True, help="the run's directory")
     parser.add_argument("--cpu-seconds", type=int, default=2400, help="the budget for jobs")
     parser.add_argument("--slots", type=int, default=1, help="the number of concurrent jobs")
+    parser.add_argument(
+        "--emulate", action="store_true", help="share one core among all slots (Linux)"
+    )
     parser.add_argument("--games", type=int, default=100, help="the length of each match")
     parser.add_argument("--chart", type=Path, help="draw the results in this SVG file")
     parser.add_argument("--port-offset", type=int, default=700)
