@@ -236,6 +236,9 @@ class Candidates:
         if wins_championship(state, challenge):
             return [*commands, Promote(config=model.config, model=model.sha256, verdict=verdict)]
         loser = state.models.rows[challenge.holder or ""]
+        if loser.copies and not model.copies:
+            # It would be replaced immediately, and win again with the same games.
+            return self._reject(model, build_undecided_verdict(state, model, "its file is lost"))
         commands.append(
             SetCpuChampion(
                 config=model.config,
