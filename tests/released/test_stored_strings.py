@@ -51,8 +51,6 @@ UNSTORED_STRINGS = {
     "anchor-2",
     "anchor-32",
     "anchor-128",
-    # A track that is stored only as the work items and models that name it.
-    "growth",
     # A type, and the name of a struct whose fields are checked.
     "tuple[object, ...]",
     "command",

@@ -15,6 +15,7 @@ from ringrift.node.state.evidence_files import encode_evidence_file, hash_eviden
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import (
+    GROWTH_TRACK,
     EqualTime,
     EvaluationWork,
     Needs,
@@ -913,6 +914,15 @@ def stored_titles(log: Transcript) -> None:
     log.do(c.SetCpuChampion(config=CONFIG, model=stand_in, previous=B, reason="R"))
     log.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="E"))
     log.do(c.RollBack(config=CONFIG, champion=large, reason="R", by="n"))
+
+
+@since(18)
+def growth_trial(log: Transcript) -> None:
+    publish(log, A)
+    log.do(promote(A, against=None))
+    item = log.add(training((sha(1),), parent=A).with_track(GROWTH_TRACK))
+    log.do(c.CompleteWork(item=item, claim=log.claim().claim, outcome=training_outcome(B)))
+    log.do(promote(B, against=A))
 
 
 def record() -> None:
