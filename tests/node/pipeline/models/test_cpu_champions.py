@@ -112,6 +112,16 @@ def test_lost_cpu_champion_is_replaced_by_the_selfplay_model(cluster):
     assert get_cpu_champion(cluster) == playing != cluster.first
 
 
+def test_cpu_champion_keeps_its_title_while_its_replicas_are_unreachable(cluster):
+    playing = cluster.claim_selfplay("n")
+    cluster.do(c.ReportFiles(node="n", has=(playing,), lacks=(cluster.first,)))
+    cluster.do(c.ReportFiles(node="gpu", has=(cluster.first,)))
+    available = cluster.state.available_models(GPU_GONE)
+    assert playing in available
+    assert cluster.first not in available
+    assert appoint_cpu_champions(cluster.state, GPU_GONE) == []
+
+
 def test_outdated_change_is_refused(cluster):
     change = c.SetCpuChampion(config=CONFIG, model=None, previous=None, reason="late")
     assert isinstance(cluster.do(change), Refused)
