@@ -23,6 +23,7 @@ from ringrift.engine.state import (
     Tables,
     new_scratch,
 )
+from ringrift.train.tactics.quiet import QuietPatterns, is_quiet, new_quiet_patterns
 
 # The goals of a walk: the end of the turn, a win for the mover, or the end of the stack's movement.
 TURN_END, WIN, MOVEMENT_END = range(3)
@@ -78,6 +79,7 @@ class _Stack(NamedTuple):
     pending: Moves
     preferred: Moves  # [MAX_DEPTH + 1] moves to try first, followed by -1
     explored: NDArray[np.int64]  # salted hashes of the fully explored decisions
+    quiet: QuietPatterns
     scratch: Scratch
 
 
@@ -111,6 +113,8 @@ def _play_to_decision(t: Tables, w: _Stack, row: Row, move: int, out: Moves) -> 
         apply_move(t, row, move, w.scratch)
         if row[WINNER] >= 0 or row[TURN] != w.rows[0, TURN]:
             return _REACHED if goal != WIN or row[WINNER] == w.rows[0, SEAT] else _DEAD_END
+        if goal == WIN and is_quiet(t, w.quiet, row, w.scratch):
+            return _DEAD_END
         count = _filter_moves(w, out, legal_moves(t, row, out, w.scratch))
         if goal == MOVEMENT_END and (count == 0 or (count > 0 and row[PHASE] >= LINE_PROCESSING)):
             return _REACHED
@@ -216,6 +220,7 @@ class TurnWalker:
                 pending=np.zeros(tables.max_moves + _PENDING_MOVES, np.int64),
                 preferred=np.zeros(MAX_DEPTH + 1, np.int64),
                 explored=np.zeros(_EXPLORED_SLOTS, np.int64),
+                quiet=new_quiet_patterns(tables),
                 scratch=new_scratch(tables),
             )
         )

@@ -28,7 +28,7 @@ from ringrift.train.tactics.walk import (
 
 MAX_POSITIONS = 150_000
 LARGE_BOARD_MAX_POSITIONS = 20_000
-"""The limits for one question. Each takes up to 0.2 s, and a typical question 3 ms."""
+"""The limits for one question. Each takes up to 0.2 s, and a typical question 1 ms."""
 _PROPOSAL_POSITIONS = 4_000
 """The cost of proposing placements, as the number of positions that usually take as long."""
 _CELLS_PER_POLL = 4
