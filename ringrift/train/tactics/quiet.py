@@ -64,7 +64,7 @@ def new_quiet_patterns(t: Tables) -> QuietPatterns:
 
 @kernel
 def _needs_claim_to_win(t: Tables, row: Row) -> bool:
-    """Return whether the mover is short of every victory, and ends the turn without a penalty."""
+    """Return whether the mover can win this turn only by claiming a line or a region."""
     seat = int64(row[SEAT])
     if row[ELIM + seat] >= t.threshold or row[TERR + seat] >= t.territory:
         return False
