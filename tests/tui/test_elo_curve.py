@@ -230,6 +230,18 @@ def test_latest_gain_follows_the_newest_rated_model_and_covers_the_truth(gain):
     first, *_, last = build_curve(run.view())
     latest = run.view().trends[run.config].latest
     assert (latest.start, latest.generation) == (first.sha256, last.generation)
-    assert latest.gain.elo == pytest.approx(last.elo - first.elo) and latest.gain.is_significant
+    assert (
+        latest.gain.elo == pytest.approx(last.elo - first.elo, abs=1) and latest.gain.is_significant
+    )
     truth = run.elos[last.sha256] - run.elos[first.sha256]
     assert latest.gain.elo == pytest.approx(truth, abs=latest.gain.margin)
+
+
+def test_latest_gain_is_more_precise_than_the_newest_models_own_matches():
+    run = simulate(40, 29)
+    view = run.view()
+    latest = view.trends[run.config].latest
+    newest = build_curve(view)[-1].sha256
+    fit = ratings.fit_config_ratings({run.config: tuple(run.list_matches())})
+    (error,) = fit[run.config].compute_gap_errors(newest, [latest.start])
+    assert latest.gain.standard_error < 0.9 * error

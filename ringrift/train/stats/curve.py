@@ -60,9 +60,22 @@ def smooth_ratings(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimat
     smoothed: list[Estimate] = []
     for start in range(0, len(points), step):
         first = max(0, start - _OVERLAP)
-        block = _smooth_block(fit, points[first : start + step + _OVERLAP])
+        block = _smooth_block(*_tabulate(fit, points[first : start + step + _OVERLAP]))
         smoothed += block[start - first :][:step]
     return smoothed
+
+
+def smooth_leads(fit: RatingFit, points: Sequence[Checkpoint], reference: str) -> list[Estimate]:
+    """Estimate the lead of each of at most `MAX_POINTS` models over a rated player.
+
+    The errors of `smooth_ratings` cannot give this, because they include the reference's own error.
+    """
+    doublings, elos, noise = _tabulate(fit, points)
+    shared = fit.compute_covariance([reference, *(it.name for it in points)])[0]
+    gap_noise = noise - shared[1:, None] - shared[1:] + shared[0]
+    reference_elo = fit.ratings[reference].elo
+    assert reference_elo is not None
+    return _smooth_block(doublings, elos - reference_elo, gap_noise)
 
 
 def measure_slope(fit: RatingFit, points: Sequence[Checkpoint]) -> Slope | None:
@@ -99,14 +112,13 @@ def _fit_line(fit: RatingFit, points: Sequence[Checkpoint]) -> Estimate:
     return Estimate(float(line[1]), math.sqrt(dispersion * covariance[1, 1]))
 
 
-def _smooth_block(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimate]:
+def _smooth_block(doublings: Vector, elos: Vector, noise: Vector) -> list[Estimate]:
     """Return the posterior under a random walk with changing drift, of the most likely scale."""
-    doublings, elos, noise = _tabulate(fit, points)
     centered = elos - elos.mean()
     line = _VAGUE_ELO**2 * (1 + np.outer(doublings, doublings))
     walk = np.minimum(doublings[:, None], doublings)
     bend = _BEND_ELO**2 * walk**2 * (3 * np.maximum(doublings[:, None], doublings) - walk) / 6
-    base = noise + line + bend + MODEL_SPREAD_ELO**2 * np.eye(len(points))
+    base = noise + line + bend + MODEL_SPREAD_ELO**2 * np.eye(len(elos))
 
     def measure_misfit(total: Vector) -> float:
         log_determinant: float = np.linalg.slogdet(total)[1]

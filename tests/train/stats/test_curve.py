@@ -6,7 +6,7 @@ import pytest
 from ringrift.builtin import get_model_path
 from ringrift.engine.config import CONFIGS
 from ringrift.train.base.model_export import inspect_model_file
-from ringrift.train.stats.curve import Checkpoint, measure_slope, smooth_ratings
+from ringrift.train.stats.curve import Checkpoint, measure_slope, smooth_leads, smooth_ratings
 from ringrift.train.stats.ladder import load_builtin_rating, load_ladder
 from ringrift.train.stats.promotion import expected_win_rate
 from ringrift.train.stats.rating import Match, Rating
@@ -93,3 +93,20 @@ def test_clearly_lost_test_shows_as_a_drop():
     fit = estimate_jointly(matches, "heuristic-2", 1200, None)
     curve = smooth_ratings(fit, [Checkpoint(str(n), 1000 * n) for n in range(1, 10)])
     assert curve[-1].elo < curve[-2].elo - 150
+
+
+def test_lead_over_a_loosely_rated_opponent_is_precise_and_covers_the_truth():
+    points = [Checkpoint(str(n), round(n)) for n in np.geomspace(60_000, 200_000, 40)]
+    covered = 0
+    for seed in range(20):
+        rng = np.random.default_rng(seed)
+        elos = np.linspace(0, 45, len(points)) + rng.normal(0, 10, len(points))
+        matches = [Match("start", "anchor", 1, 32, 40)]
+        for point, elo in zip(points, elos, strict=True):
+            wins = int(rng.binomial(60, expected_win_rate(elo, 2)))
+            matches.append(Match(point.name, "start", 1, wins, 60))
+        fit = estimate_jointly(matches, "h", 0, {"anchor": Rating(0.0, 50.0, 0)})
+        lead = smooth_leads(fit, points, "start")[-1]
+        assert lead.error < smooth_ratings(fit, points)[-1].error / 2
+        covered += abs(lead.elo - elos[-1]) <= 1.96 * lead.error
+    assert covered >= 18

@@ -1,8 +1,8 @@
 """Measure how much stronger training has made a configuration's newest rated model."""
 
-import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
+from ringrift.train.stats.curve import Estimate
 from ringrift.train.stats.rating import RatingFit
 from ringrift.wire.views import GainView, MeasuredGainView, ModelView
 
@@ -13,14 +13,17 @@ def find_starting_model(rated: Sequence[ModelView]) -> ModelView:
     return next(imports, rated[0])
 
 
-def measure_latest_gain(rated: Sequence[ModelView], fit: RatingFit) -> MeasuredGainView | None:
+def measure_latest_gain(
+    rated: Sequence[ModelView], leads: Mapping[str, Estimate], fit: RatingFit
+) -> MeasuredGainView | None:
     """Compare the newest trained model of the champion's track with the starting model.
 
     The champion would lag, because most models are never tested for promotion.
 
     Args:
-        rated: The rated models with their points on the curve, oldest first.
-        fit: Their ratings.
+        rated: The rated models, oldest first.
+        leads: The smoothed leads over the starting model, for the models on a curve.
+        fit: The ratings.
     """
     if not rated:
         return None
@@ -30,13 +33,13 @@ def measure_latest_gain(rated: Sequence[ModelView], fit: RatingFit) -> MeasuredG
         return None
     track = next((it.track for it in rated if it.status == "champion"), start.track)
     newest = next((it for it in reversed(trained) if it.track == track), trained[-1])
-    first, last = (model.smoothed or model.rating for model in (start, newest))
-    assert first.elo is not None and last.elo is not None
-    # Both overstate the error: one ignores the smoothing, and the other what the ratings share.
-    (gap_error,) = fit.compute_gap_errors(newest.sha256, [start.sha256])
-    error = min(gap_error, math.hypot(first.standard_error or 0.0, last.standard_error or 0.0))
+    lead = leads.get(newest.sha256)
+    if lead is None:
+        assert newest.rating.elo is not None and start.rating.elo is not None
+        (error,) = fit.compute_gap_errors(newest.sha256, [start.sha256])
+        lead = Estimate(newest.rating.elo - start.rating.elo, error)
     return MeasuredGainView(
-        gain=GainView(last.elo - first.elo, error),
+        gain=GainView(*lead),
         generation=newest.generation,
         games=newest.games_seen,
         start=start.sha256,

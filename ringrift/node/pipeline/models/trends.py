@@ -9,7 +9,15 @@ from msgspec.structs import replace
 
 from ringrift.builtin.history import count_builtin_games
 from ringrift.node.pipeline.models.gains import find_starting_model, measure_latest_gain
-from ringrift.train.stats.curve import Checkpoint, Estimate, Slope, measure_slope, smooth_ratings
+from ringrift.train.stats.curve import (
+    MAX_POINTS,
+    Checkpoint,
+    Estimate,
+    Slope,
+    measure_slope,
+    smooth_leads,
+    smooth_ratings,
+)
 from ringrift.train.stats.ladder import load_builtin_rating
 from ringrift.train.stats.rating import RatingFit
 from ringrift.wire.views import GainView, ModelView, RatingView, TrendView
@@ -20,10 +28,12 @@ MAX_COMPARED_CHAMPIONS: Final = 200
 
 class _Curve(NamedTuple):
     smoothed: dict[str, Estimate]
+    leads: dict[str, Estimate]
+    """The newest models' leads over the starting model."""
     slope: Slope | None
 
 
-_curves = WeakKeyDictionary[RatingFit, dict[tuple[Checkpoint, ...], _Curve]]()
+_curves = WeakKeyDictionary[RatingFit, dict[tuple[str, tuple[Checkpoint, ...]], _Curve]]()
 """Views are rebuilt more often than ratings are fitted. An LRU cache would retain old fits."""
 
 
@@ -33,12 +43,13 @@ def analyze_ratings(
     """Return a configuration's rated models with their points on the curve, and its trend."""
     champion = next((model for model in rated if model.status == "champion"), None)
     trained = [model for model in rated if model.training is not None and model.games_seen > 0]
-    earlier = count_builtin_games(find_starting_model(rated).sha256) if rated else 0
+    start = find_starting_model(rated).sha256 if rated else ""
+    earlier = count_builtin_games(start)
     # Another architecture learns at another speed, so its models are not neighbors.
     lineages: dict[tuple[str, str | None], list[ModelView]] = {}
     for model in trained:
         lineages.setdefault((model.track, model.architecture), []).append(model)
-    curves = {key: _fit_curve(fit, models, earlier) for key, models in lineages.items()}
+    curves = {key: _fit_curve(fit, models, start, earlier) for key, models in lineages.items()}
     smoothed = {name: it for curve in curves.values() for name, it in curve.smoothed.items()}
     gap_errors: dict[str, float] = {}
     if champion is not None:
@@ -62,18 +73,25 @@ def analyze_ratings(
         )
     rated = list(map(annotate, rated))
     packaged = load_builtin_rating(config)
-    latest = measure_latest_gain(rated, fit)
+    leads = {name: it for curve in curves.values() for name, it in curve.leads.items()}
+    latest = measure_latest_gain(rated, leads, fit)
     return rated, replace(trend, builtin_model=packaged and packaged.sha256, latest=latest)
 
 
-def _fit_curve(fit: RatingFit, models: Sequence[ModelView], earlier_games: int) -> _Curve:
+def _fit_curve(
+    fit: RatingFit, models: Sequence[ModelView], start: str, earlier_games: int
+) -> _Curve:
     ordered = sorted(models, key=lambda model: model.games_seen)
     points = tuple(Checkpoint(it.sha256, earlier_games + it.games_seen) for it in ordered)
     known = _curves.setdefault(fit, {})
-    if points not in known:
-        smoothed = zip((it.name for it in points), smooth_ratings(fit, points), strict=True)
-        known[points] = _Curve(dict(smoothed), measure_slope(fit, points))
-    return known[points]
+    if (start, points) not in known:
+        names = [it.name for it in points]
+        smoothed = zip(names, smooth_ratings(fit, points), strict=True)
+        leads = zip(
+            names[-MAX_POINTS:], smooth_leads(fit, points[-MAX_POINTS:], start), strict=True
+        )
+        known[start, points] = _Curve(dict(smoothed), dict(leads), measure_slope(fit, points))
+    return known[start, points]
 
 
 def _compare_with_builtin(
