@@ -66,9 +66,9 @@ def smooth_ratings(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimat
 
 
 def smooth_leads(fit: RatingFit, points: Sequence[Checkpoint], reference: str) -> list[Estimate]:
-    """Estimate the lead of each of at most `MAX_POINTS` models over a rated player.
+    """Estimate each model's lead over `reference`. Pass at most `MAX_POINTS` points.
 
-    The errors of `smooth_ratings` cannot give this, because they include the reference's own error.
+    Subtracting two smoothed ratings would overstate the error, because their shared error cancels.
     """
     doublings, elos, noise = _tabulate(fit, points)
     shared = fit.compute_covariance([reference, *(it.name for it in points)])[0]

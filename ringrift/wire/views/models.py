@@ -62,7 +62,7 @@ class MeasuredGainView(View, frozen=True):
     """The newest rated model's gain over the model that training started from.
 
     Attributes:
-        gain: Their difference in Elo, smoothed like the Elo curve.
+        gain: The smoothed Elo difference between the two models.
         generation: The newest rated model's generation.
         games: The configuration's game count when it was trained.
         start: The starting model's hash: the latest imported champion, or else the first model.
