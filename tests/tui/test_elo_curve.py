@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from benchmarks.experiments.curves import CurveRun
 from ringrift.node.health.learning_verdict import add_learning_verdict, classify_trend
 from ringrift.node.pipeline.models import ratings
+from ringrift.node.pipeline.models.trends import analyze_ratings
 from ringrift.node.pipeline.training import retirement
 from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
@@ -245,3 +246,26 @@ def test_latest_gain_is_more_precise_than_the_newest_models_own_matches():
     fit = ratings.fit_config_ratings({run.config: tuple(run.list_matches())})
     (error,) = fit[run.config].compute_gap_errors(newest, [latest.start])
     assert latest.gain.standard_error < 0.9 * error
+
+
+def rate_models(run):
+    fits = ratings.fit_config_ratings({run.config: tuple(run.list_matches())})
+    return [it for it in run.view().models if it.rating.elo is not None], fits[run.config]
+
+
+def test_latest_gain_of_a_model_without_games_is_its_unsmoothed_lead():
+    run = simulate(150)
+    (first, *others, last), fit = rate_models(run)
+    _, trend = analyze_ratings(run.config, [first, *others, replace(last, games_seen=0)], fit)
+    assert trend.latest.gain.elo == pytest.approx(last.rating.elo - first.rating.elo)
+
+
+def test_latest_gain_follows_a_new_starting_model_with_the_same_ratings():
+    run = simulate(150)
+    (first, second, *others), fit = rate_models(run)
+
+    def measure(start):
+        imported = replace(start, training=None)
+        return analyze_ratings(run.config, [imported, *others], fit)[1].latest.gain.elo
+
+    assert measure(first) != pytest.approx(measure(second), abs=1)
