@@ -73,12 +73,28 @@ def test_values_and_help_are_not_unknown_options(arguments):
 
 
 @pytest.mark.parametrize(
+    ("typed", "usage"),
+    [
+        ("promote --help --data a", "promote"),
+        ("join -h --json", "join"),
+        ("--help promote --json", "promote"),
+        ("models -h list --all", "models list"),
+    ],
+)
+def test_help_may_precede_other_options(typed, usage):
+    result = ringrift(*typed.split())
+    assert result.returncode == 0
+    assert result.stdout.startswith(f"Usage: ringrift {usage} ")
+
+
+@pytest.mark.parametrize(
     ("typed", "meant"),
     [
         ("stauts", "status"),
         ("nodes", "members"),
         ("elect", "operator raft transfer"),
         ("models lsit", "models list"),
+        ("models --help lsit", "models list"),
         ("remote sett", "remote set"),
         ("xyzzy", "--help"),
     ],

@@ -36,7 +36,10 @@ DESTRUCTIVE_WORDS: Final = frozenset(
 
 def reject_unknown_command(parser: App, arguments: Sequence[str]) -> None:
     """Raise `UserError` if a word in the place of a command is not one."""
-    words, apps, rest = parser.parse_commands(list(arguments))
+    # The parser would read a help flag as a command.
+    words, apps, rest = parser.parse_commands(
+        [word for word in arguments if word not in parser.help_flags]
+    )
     group = apps[-1]
     names = [name for name in group if not name.startswith("-")]
     if not names or not rest or rest[0].startswith("-") or _takes_arguments(group):

@@ -25,7 +25,9 @@ def reject_unknown_options(parser: App, arguments: Sequence[str]) -> None:
     words, apps, rest = parser.parse_commands(list(arguments))
     names = [word.partition("=")[0] for word in takewhile(lambda word: word != "--", rest)]
     options = [name for name in names if _OPTION.fullmatch(name)]
-    if words == _EXEMPT or not options or not set(options).isdisjoint(parser.help_flags):
+    # The parser reads a help flag that directly follows the command as one of its words.
+    wants_help = not {*words, *options}.isdisjoint(parser.help_flags)
+    if words == _EXEMPT or not options or wants_help:
         return
     command = apps[-1]
     is_group = command.default_command is None
