@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
     from ringrift.train.stats.rating import Match, Rating, fit_ratings
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "AddressError",
