@@ -71,6 +71,7 @@ def add_noise(seed: int, factor: float) -> Generator[None]:
 
     with (
         patch.object(FusedBackend, "evaluate", evaluate_noisily),
+        patch.object(FusedBackend, "create_loop", return_value=None),  # It bypasses `evaluate`.
         patch.object(Learner, "__init__", create_noisily),
     ):
         yield

@@ -30,6 +30,7 @@ def add_noise(monkeypatch: pytest.MonkeyPatch, scale: float) -> None:
             )
 
     monkeypatch.setattr(forward.FusedBackend, "evaluate", evaluate_noisily)
+    monkeypatch.setattr(forward.FusedBackend, "create_loop", lambda *_: None)  # It bypasses that.
 
 
 @pytest.mark.extended
@@ -58,6 +59,7 @@ def shrink_the_training_step(monkeypatch: pytest.MonkeyPatch) -> None:
     ("plant_fault", "stage"),
     [
         (corrupt_inference, "network"),
+        (corrupt_inference, "selfplay"),
         (ignore_values_in_search, "selfplay"),
         (ignore_values_in_search, "match"),
         (shrink_the_training_step, "training_job"),
