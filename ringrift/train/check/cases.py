@@ -78,6 +78,7 @@ def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
         for version in _VERSIONS:
             search = partial(_search_deeply, rule=rule, version=version)
             yield Case(f"{rule} search with lookahead {version}", search)
+        yield Case(f"uncompiled {rule} search", partial(_search_uncompiled, rule=rule), "hex8_4p")
     for teacher in get_args(Teacher):
         yield Case(f"warm start with {teacher}", partial(_start_training, teacher=teacher))
     # The other baselines play in warm starts or on large boards, and anchors in every check.
@@ -160,6 +161,11 @@ def _search_deeply(jobs: CaseJobs, rule: SearchRule, version: LookaheadVersion) 
         sampled_turns=3,
         temperature=0.8,
     )
+
+
+def _search_uncompiled(jobs: CaseJobs, rule: SearchRule) -> None:
+    """Run the search loop of GPUs and the largest networks. `scout` uses it only with threads."""
+    jobs.play(jobs.transfer(), games=1, rule=rule, threads=2)
 
 
 def _start_training(jobs: CaseJobs, teacher: Teacher) -> None:

@@ -16,6 +16,7 @@ from ringrift.train.check.answers import MismatchError, compare_answers, read_an
 from ringrift.train.check.cases import list_cases
 from ringrift.train.check.fingerprints import fingerprint
 from ringrift.train.data.loader import CHUNK_SAMPLES
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.job import run_job
 from ringrift.wire.check import STORED_STAGES
 from ringrift.wire.job import Finished, GamesDone, JobSpec
@@ -88,6 +89,21 @@ def test_one_wrong_game_fails_its_case_without_hiding_a_crash(crashes: bool, mon
     result = stages.run_stage("variants", run_wrongly, worker_jobs={})
     assert result.cause == ("crash" if crashes else "wrong_answer")
     assert crashes or (result.error.startswith(cases[0].name) and "1 of 2 cases" in result.error)
+
+
+@pytest.mark.extended
+def test_fault_outside_the_compiled_search_loop_fails_its_cases(monkeypatch) -> None:
+    evaluate = Evaluator.evaluate_wanted
+
+    def reverse_seats(*arguments):
+        logits, values = evaluate(*arguments)
+        return logits, np.ascontiguousarray(values[:, ::-1])
+
+    monkeypatch.setattr(Evaluator, "evaluate_wanted", reverse_seats)
+    cases = [it for it in list_cases({}) if it.subject.startswith("uncompiled")]
+    monkeypatch.setattr(stages, "list_cases", lambda _: cases)
+    result = stages.run_stage("variants", run_job, worker_jobs={})
+    assert result.cause == "wrong_answer" and "2 of 2 cases" in result.error
 
 
 def test_long_training_reaches_a_third_chunk() -> None:
