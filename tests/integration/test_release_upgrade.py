@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 
 from ringrift import __version__
+from ringrift.client import Client
 from ringrift.node.state.formats import NEWEST
 from tests.support.integration.fleet_checks import (
     JOB_TIMEOUT_S,
@@ -33,6 +34,7 @@ from tests.support.integration.servers import (
     open_servers,
 )
 from tests.support.integration.wheels import ROOT, build_wheel, export_commit
+from tests.support.released.releases import RELEASES
 
 HOSTS = {"voter1": {**WORKER, "role": "voter"}, "voter2": VOTER, "voter3": VOTER}
 RELEASED_SETTINGS = {section: SETTINGS[section] for section in ("discovery", "node")}
@@ -40,15 +42,12 @@ RELEASED_SETTINGS = {section: SETTINGS[section] for section in ("discovery", "no
 
 class Release(NamedTuple):
     commit: str
-    version: str
     format: int
 
 
-RELEASES = (
-    Release("85ae028", "0.2.0", 14),
-    Release("b8d5557", "0.3.0", 15),
-    Release("f22057c", "0.4.0", 16),
-)
+FIRST_FLEET_FORMAT = 14
+FIRST_CURVE_FORMAT = 17
+UPGRADES = [Release(*each) for each in RELEASES.items() if FIRST_FLEET_FORMAT <= each[1] < NEWEST]
 
 
 @pytest.fixture
@@ -57,7 +56,7 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
         yield servers
 
 
-@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.version)
+@pytest.fixture(scope="module", params=UPGRADES, ids=lambda release: release.commit)
 def release(request: pytest.FixtureRequest) -> Release:
     return request.param
 
@@ -85,18 +84,27 @@ def find_promoted_models(server: Server) -> set[str]:
     return {model.sha256 for model in server.state().models.rows.values() if model.promoted}
 
 
+def read_curve(server: Server) -> set[tuple[str, int]]:
+    """Return the model and the games of each point. Further matches move the ratings."""
+    with Client(server.data / "node.sock") as client:
+        return {(point.sha256, point.games) for point in client.elo_curve()}
+
+
 def wait_for_new_model(server: Server) -> None:
     before = set(server.state().models.rows)
     wait_for("a new model", lambda: server.state().models.rows.keys() - before, JOB_TIMEOUT_S)
 
 
 @contextmanager
-def check_training_continues(servers: Servers, release: Release) -> Iterator[None]:
-    """Check that the upgraded cluster keeps its games, models and configurations, and trains."""
+def check_training_continues(servers: Servers, release: Release, old_wheel: Path) -> Iterator[None]:
+    """Check that the upgraded cluster keeps its games, models, titles and curves, and trains."""
     first = servers["voter1"]
     wait_for_new_model(first)
     champions = wait_for("a champion", lambda: find_promoted_models(first), JOB_TIMEOUT_S)
-    assert read_versions(servers) == {release.version}
+    curve = set()
+    if release.format >= FIRST_CURVE_FORMAT:
+        curve = wait_for("a rated model", lambda: read_curve(first), JOB_TIMEOUT_S)
+    assert read_versions(servers) == {old_wheel.name.split("-")[1]}
     assert first.status().active_format == release.format
     models = set(first.state().models.rows)
     configs = set(first.state().configs.rows)
@@ -108,7 +116,8 @@ def check_training_continues(servers: Servers, release: Release) -> Iterator[Non
     assert read_versions(servers) == {__version__}
     assert first.state().models.rows.keys() > models
     assert find_promoted_models(first) >= champions
-    assert all(row.champion for row in first.state().configs.rows.values())
+    assert all(row.champion and row.cpu_champion for row in first.state().configs.rows.values())
+    assert read_curve(first) >= curve
     assert first.state().configs.rows.keys() == configs
     assert [problem for problem in first.status().problems if problem.severity == "problem"] == []
 
@@ -121,7 +130,7 @@ def test_fleet_that_the_release_deployed_is_upgraded(
     result = servers.run(*old_program, "fleet", "deploy", "--source", old_wheel)
     assert result.returncode == 0, result.stderr
 
-    with check_training_continues(servers, release):
+    with check_training_continues(servers, release, old_wheel):
         assert not servers.fleet("upgrade", new_wheel, "--dry-run")["changed"]
         assert sorted(list_upgraded(servers.fleet("upgrade", new_wheel)["log"])) == [*VOTERS]
         assert servers.fleet("status")["format"] == release.format
@@ -156,7 +165,7 @@ def test_nodes_are_upgraded_manually(
         start(server)
     wait_for("three voters", lambda: len(first.status().voters) == 3)
 
-    with check_training_continues(servers, release):
+    with check_training_continues(servers, release, old_wheel):
         run(first, "operator snapshot save before-upgrade.snap")
         leader = find_leader(servers)
         for server in sorted(servers, key=lambda server: server.name == leader):
