@@ -13,6 +13,7 @@ from ringrift.engine.kernels import apply_move, new_scratch, write_planes
 from ringrift.engine.state import new_state, tables_for
 from ringrift.engine.verify import verify_file
 from ringrift.node.state.formats import NEWEST
+from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import build_dataset
@@ -109,6 +110,6 @@ def _run_training_step() -> Results:
 
 def _run_known_answers() -> Results:
     for stage in STORED_STAGES:
-        error = run_stage(stage, run_job).error
+        error = run_stage(stage, run_job, worker_jobs=build_worker_jobs()).error
         assert not error, error
         yield f"known answers: {stage}", error
