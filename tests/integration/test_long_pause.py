@@ -74,7 +74,8 @@ class Site:
         self._variables = build_clock_variables(self._clock)
         first = self._add_host("voter0")
         first.run(RINGRIFT, "init")
-        self.root: Path = first.home / "ringrift-root.pem"
+        # Every voter would become a signer while the key is where `init` wrote it.
+        self.root: Path = (first.home / "ringrift-root.pem").rename(first.home / "moved-root.pem")
         self.voters = [first]
         start(first)
         await_ready(first)
