@@ -11,9 +11,10 @@ from ringrift.node.sim.pipeline.hardware import host
 from ringrift.node.sim.pipeline.hardware.fleets import FLEETS, GB
 from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
+from ringrift.node.worker.admission import TRAINING_FLOOR_FACTOR
 
-SPARE_BYTES = GB
-"""Free space above the disk floor that a node keeps with its disk budget, and loses without it."""
+SPARE_BYTES = (TRAINING_FLOOR_FACTOR - 1) * 10 * GB
+"""The free space that training needs above a server's disk floor of 10 GB."""
 
 
 def simulate(fleet="h100"):
@@ -49,7 +50,7 @@ def test_h100_trains_within_its_disk():
 @pytest.mark.usefixtures("small_disk")
 def test_disk_fills_without_a_budget(monkeypatch):
     monkeypatch.setattr(DiskBudget, "total_bytes", 10**15)
-    # The node declines work at its disk floor, so it stops just short of it.
+    # The node then stops training, so its caches do not grow to the floor itself.
     assert simulate().min_free_bytes["h100"] < SPARE_BYTES
 
 
