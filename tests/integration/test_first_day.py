@@ -252,7 +252,8 @@ def test_servers_join_through_tailscale_without_mdns(network):
     for host in others:
         host.start(*README["node"])
         output = join(host, lambda code: first.run("ringrift", "admit", code, "--role", "voter"))
-        assert "100.64.0.1:8775" in output
+        # The second server becomes a signer, so either voter may admit the third.
+        assert re.search(r"at 100\.64\.0\.[12]:8775", output)
         assert f"Found cluster {read_status(first)['cluster'][:8]}" in host.log.read_text()
     wait_for_status(first, "three voters", lambda it: it["voters_alive"] == 3)
 
