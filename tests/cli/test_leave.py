@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from ringrift.client import NotRunningError, RefusedError
+from ringrift.client.known_nodes import load_urls
 from ringrift.location.contents import is_member
 from ringrift.node.lifecycle import intent
 from ringrift.node.runtime.directory import NodePaths
@@ -15,6 +16,7 @@ from tests.support.cli import ringrift
 from tests.support.fake_cluster import FakeCluster
 from tests.support.node.process import games
 from tests.support.node.process_cluster import cluster
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -63,6 +65,8 @@ def test_running_cluster_is_taken_apart():
         first, second = nodes.sites.values()
         first.until(lambda it: sum(bool(node.signer) for node in it.nodes) == it.voters_alive == 2)
         second.until(lambda it: it.voters_alive == 2 and games(it))
+        # `leave` contacts the saved voters, and a new voter's address is saved after its promotion.
+        wait_until(lambda: len(load_urls(first.data)) == 2)
         assert ringrift("leave", "--data", first.data).returncode == 0
         before = second.until(lambda it: it.voters == (it.node_id,) and len(it.nodes) == 1)
         assert first.status() is None
