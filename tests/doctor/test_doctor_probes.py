@@ -235,6 +235,8 @@ def test_fix_rebuilds_damaged_and_missing_kernels(
     installation = Installation("laptop", Path("/nonexistent-ringrift"), 0)
     results = run_and_repair(installation, ("kernel-cache", "golden-games"), require_unchanged)
     assert [each.state for each in results] == ["ok", "ok"], results
-    assert "1 damaged file" in results[0].repaired[0] and "12 of 12" in results[0].value
+    assert "1 damaged file" in results[0].repaired[0]
+    groups = len(kernel_status.GROUPS)
+    assert f"{groups} of {groups}" in results[0].value
     assert not damaged.exists() or damaged.read_bytes() != b"damaged"
     assert other_build.read_bytes() == b"damaged"
