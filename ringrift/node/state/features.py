@@ -90,7 +90,7 @@ class Features:
     undecided_openings = Feature(f.UNDECIDED_OPENINGS)
     lookahead_version_2 = Feature(f.LOOKAHEAD_VERSION_2)
 
-    # Format 18.
+    # Format 18, released in 0.6.0.
     stored_titles = Feature(f.STORED_TITLES)
     inherited_weights = Feature(f.INHERITED_WEIGHTS)
     training_threads = Feature(f.TRAINING_THREADS)

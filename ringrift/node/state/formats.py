@@ -196,7 +196,7 @@ GROWTH_TRIALS = 18
 NEWEST = 18
 """The newest format that this version supports."""
 
-RELEASED = (1, 9, 14, 15, 16, 17)
+RELEASED = (1, 9, 14, 15, 16, 17, 18)
 """The newest format of each release. A cluster uses the others only during an upgrade."""
 
 UPGRADE_SOURCES = tuple(number for number in RELEASED if number < NEWEST)
