@@ -3,7 +3,15 @@
 import tarfile
 from pathlib import Path
 
-RELEASES = {"64d2d05": 1, "93622d3": 9, "85ae028": 14, "b8d5557": 15, "f22057c": 16, "136a40a": 17}
+RELEASES = {
+    "64d2d05": 1,
+    "93622d3": 9,
+    "85ae028": 14,
+    "b8d5557": 15,
+    "f22057c": 16,
+    "136a40a": 17,
+    "f581561": 18,
+}
 """The newest state format of each release, by commit."""
 
 
