@@ -36,14 +36,14 @@ from ringrift.node.pipeline.models.ratings import (
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, RESULT_CODES
-from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item, Outcome
+from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.train.stats.ladder import load_ladder
 from ringrift.train.stats.promotion import RANDOM
 from ringrift.train.stats.rating import Match, Rating, fit_ratings
 from ringrift.train.stats.scores import NORMAL_95, Histogram
 from ringrift.wire.views import ModelsView, RatingView
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from tests.support.node.state.cluster import SELFPLAY, SELFPLAY_DONE, Ledger
+from tests.support.node.state.cluster import SELFPLAY, Ledger
 
 PROMOTIONS = 30
 GAME_S = 1.0
@@ -128,8 +128,8 @@ class Run:
 
     def record_selfplay(self, seconds: float) -> None:
         """Complete a self-play job, which adds to the budget for matches."""
-        self.ledger.add(SELFPLAY, config=self.config)
-        self._complete(SELFPLAY_DONE, seconds)
+        item = self.ledger.add(SELFPLAY, config=self.config)
+        self.ledger.finish_selfplay(item, self.ledger.claim().claim, seconds)
 
     def play_next_match(self) -> bool:
         """Run the controllers, and return whether they queued a match, which is then played."""
@@ -141,8 +141,7 @@ class Run:
             self._apply(tournament.schedule_rating_matches(state, settings, self.view(), now_ms))
         item = next(state.work.pending(), None)
         if item is not None:
-            outcome = self.play_item(item)
-            self._complete(outcome, outcome.seconds)
+            self._complete(self.play_item(item))
         return item is not None
 
     def view(self) -> ModelsView:
@@ -184,9 +183,9 @@ class Run:
         game_s = GAME_S * work.simulations / self.settings.evaluation_simulations
         return EvaluationOutcome(histogram, work.openings, games, games * game_s)
 
-    def _complete(self, outcome: Outcome, seconds: float) -> None:
+    def _complete(self, outcome: EvaluationOutcome) -> None:
         claimed = self.ledger.claim()
-        self.ledger.clock_offset_ms += int(1000 * seconds)
+        self.ledger.clock_offset_ms += int(1000 * outcome.seconds)
         self.ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
 
     def _apply(self, commands: Iterable[c.Command]) -> None:

@@ -312,6 +312,13 @@ def build_format_18() -> list[Entry]:
     return log.entries
 
 
+def build_format_19() -> list[Entry]:
+    """Format 19: a claim with its job's duration."""
+    ledger = make_ledger(19)
+    ledger.record(ledger.publish(5), "heuristic-2", 0, 0, 20)
+    return ledger.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -372,5 +379,6 @@ if __name__ == "__main__":
         "format-17": build_format_17,
         "format-17-titles": build_format_17_titles,
         "format-18": build_format_18,
+        "format-19": build_format_19,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

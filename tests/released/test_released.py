@@ -338,6 +338,17 @@ def test_format_18_log_keeps_both_titles_and_their_tests(tmp_path: Path) -> None
     assert state.digest() == "13522e5ca8eb278fb61c7d6593fd771fcbbb88af2591cb25eea4018e8d21dc73"
 
 
+def test_format_19_log_keeps_the_duration_of_each_job(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-19", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    (match,) = state.work.matching(CONFIG, "evaluation")
+    assert match.claim is not None and match.claim.job_ms == 9_000
+    assert state.digest() == "a85f16977ac0ac471bafda5569d0712f55933cc22d3e1a15e0495b2244255a41"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(

@@ -7,6 +7,7 @@ from ringrift.base.config_names import count_players
 from ringrift.node.state import apply_work, reports
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import (
+    JOB_DURATIONS,
     LEARNING_CONTROLS,
     PANEL_REFILLS,
 )
@@ -52,11 +53,23 @@ def complete_work(tables: Tables, command: c.CompleteWork, position: LogPosition
         violation := _check_outcome(tables, item, command.outcome)
     ):
         return reject_report(tables, item.id, command.claim, violation, position)
-    effect = _complete(tables, item, command.outcome, position)
+    effect = _complete(
+        tables, _with_duration(tables, item, command.outcome), command.outcome, position
+    )
     # A panel task is delivered only once the panel agrees on its result.
     if not isinstance(effect.result, Refused) and item.panel_task is None:
         tables.failures.clear(item.claim.node, item.kind)
     return effect
+
+
+def _with_duration(tables: Tables, item: Item, outcome: Outcome) -> Item:
+    """Return the item with its job's duration in the claim. A transfer reports none."""
+    if tables.parameters.current.format < JOB_DURATIONS or isinstance(outcome, TransferOutcome):
+        return item
+    if not 0 <= outcome.seconds <= reports.MAX_JOB_S:
+        return item  # An outcome of the wrong kind has not been checked.
+    assert item.claim is not None, item
+    return replace(item, claim=replace(item.claim, job_ms=int(1000 * outcome.seconds)))
 
 
 def _check_outcome(tables: Tables, item: Item, outcome: Outcome) -> reports.Violation | None:

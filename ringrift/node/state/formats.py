@@ -193,7 +193,10 @@ TRAINING_THREADS = 18
 GROWTH_TRIALS = 18
 """Adds the presets `scout32` and `scout48`, and the growth track."""
 
-NEWEST = 18
+JOB_DURATIONS = 19
+"""A completed claim records the seconds that its job reported."""
+
+NEWEST = 19
 """The newest format that this version supports."""
 
 RELEASED = (1, 9, 14, 15, 16, 17, 18)

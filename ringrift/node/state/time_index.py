@@ -84,12 +84,10 @@ def _find_group(item: Item) -> WorkGroup:
 
 
 def _measure(item: Item) -> WorkTime:
-    assert item.claim is not None and item.ended_at_ms is not None, item
     # Only the last attempt is timed. Where hosts vanish every few minutes, the lost attempts play
     # over a third of the games.
     attempts = 1 if item.kind == "evaluation" else max(1, item.attempts)
     simulations = 0
     if isinstance(item.payload, SelfplayWork) and item.outcome is not None:
         simulations = item.outcome.games * item.payload.full_simulations
-    ms = max(0, item.ended_at_ms - item.claim.at_ms)
-    return WorkTime(1, attempts * ms, attempts * simulations)
+    return WorkTime(1, attempts * item.duration_ms, attempts * simulations)

@@ -461,12 +461,18 @@ class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, a
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A node's claim on an item. `index`, the log index that granted it, is the fencing token."""
+    """A node's claim on an item.
+
+    Attributes:
+        index: The log index that granted it, which is the fencing token.
+        job_ms: The duration that the job reported on completion (format 19).
+    """
 
     index: int
     node: str
     boot: int
     at_ms: int
+    job_ms: int | UnsetType = UNSET
 
 
 class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
@@ -519,6 +525,16 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
     def live(self) -> bool:
         """Whether the item is pending or claimed."""
         return self.state in ("pending", "claimed")
+
+    @property
+    def duration_ms(self) -> int:
+        """The time that a completed item's last job ran.
+
+        The time since the claim also includes sleep and outages, so it is only the upper limit.
+        """
+        assert self.claim is not None and self.ended_at_ms is not None, self
+        held_ms = max(0, self.ended_at_ms - self.claim.at_ms)
+        return held_ms if self.claim.job_ms is UNSET else min(held_ms, self.claim.job_ms)
 
 
 _KINDS: dict[type[Payload], Kind] = {

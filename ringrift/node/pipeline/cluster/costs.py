@@ -154,7 +154,7 @@ def estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> di
         milliseconds = games = 0
         newest = None
         for item in sorted(completed, key=lambda item: item.id):
-            if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
+            if item.outcome is not None:
                 work = item.payload
                 assert isinstance(work, SelfplayWork), work
                 search = work.full_simulations, work.cheap_simulations, work.full_fraction
@@ -162,7 +162,7 @@ def estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> di
                     newest = search
                     milliseconds = 0
                     games = 0
-                milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
+                milliseconds += item.duration_ms
                 games += item.outcome.games
         if games and milliseconds:
             estimates[config] = milliseconds / games / 1000

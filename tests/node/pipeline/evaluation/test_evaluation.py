@@ -5,6 +5,7 @@ import pytest
 from msgspec import UNSET
 
 from ringrift.node.pipeline.evaluation import matches
+from ringrift.node.pipeline.evaluation.budget import measure_core_time
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -283,6 +284,16 @@ def test_full_share_never_delays_a_match_although_only_matches_have_run() -> Non
         ledger.clock_offset_ms += 1_001 + 37 * number
         ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(*EVEN)))
         assert is_within_budget(ledger.state, candidate, PIPELINE)
+
+
+def test_sleep_during_a_match_is_not_charged_to_the_budget() -> None:
+    ledger = ledger_with_challenger()
+    ledger.finish_selfplay(ledger.add(), ledger.claim().claim, 1_000)
+    queue_chunks(ledger)
+    claimed = ledger.claim()
+    ledger.clock_offset_ms += 8 * 3_600_000
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(*WEAK)))
+    assert measure_core_time(ledger.state, CONFIG).evaluation_s < 0.01 * 1_000
 
 
 def test_candidate_waits_while_evaluation_is_over_budget() -> None:

@@ -38,7 +38,6 @@ from tests.support.node.pipeline.evaluation import (
 )
 from tests.support.node.state.cluster import (
     CONFIG,
-    SELFPLAY_DONE,
     Ledger,
     match,
     sha,
@@ -56,8 +55,7 @@ def ledger_with_champions(
     """Create a ledger whose champions are numbered from 10."""
     ledger = Ledger.bootstrap(state_format)
     item, claim = ledger.add(), ledger.claim().claim
-    ledger.clock_offset_ms += int(1000 * selfplay_s)
-    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+    ledger.finish_selfplay(item, claim, selfplay_s)
     for number in range(10, 10 + count):
         win_promotion(ledger, ledger.publish(number))
     return ledger
@@ -323,8 +321,7 @@ def test_each_configuration_gets_its_own_rating_match() -> None:
     other = "square8_2p"
     ledger.do(c.SetConfigMode(config=other, mode="active", by="n"))
     item, claim = ledger.add(config=other), ledger.claim().claim
-    ledger.clock_offset_ms += 10**9
-    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+    ledger.finish_selfplay(item, claim, 500_000)
     model = ledger.publish(99, config=other)
     ledger.do(c.SetChampion(config=other, model=model, reason="test", by="n"))
     turns = []

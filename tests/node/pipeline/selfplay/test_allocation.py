@@ -84,7 +84,8 @@ class Slots:
         self.last_shard += 1
         facts = replace(shard(self.last_shard, games=row.payload.games), config=row.config)
         self.ledger.do(c.RegisterShard(item=item, claim=claim, shard=facts))
-        self.ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+        outcome = replace(SELFPLAY_DONE, seconds=SECONDS[row.config])
+        self.ledger.do(c.CompleteWork(item=item, claim=claim, outcome=outcome))
         self.spent[row.config] += SECONDS[row.config]
 
 
@@ -169,8 +170,7 @@ def test_game_time_estimate_uses_the_latest_search_budget():
     for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
         item = ledger.add(build_selfplay_item(SMALL, PipelineSettings(searches=searches)).payload)
         claim = ledger.claim().claim
-        ledger.clock_offset_ms += 1000 * game_s * SELFPLAY_DONE.games
-        ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+        ledger.finish_selfplay(item, claim, game_s * SELFPLAY_DONE.games)
     found = ShareAllocator().compute(ledger.state, PipelineSettings(), None, ledger.clock_offset_ms)
     assert found.seconds_per_game[SMALL] == pytest.approx(4, 0.01)
 
@@ -270,3 +270,12 @@ def test_saved_games_of_a_running_item_count_once():
     ledger.register(5, item=item, claim=claim)
     after = allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_cost_s[SMALL]
     assert after == pytest.approx(before, rel=0.02)
+
+
+def test_game_time_estimate_excludes_sleep():
+    ledger = Ledger.bootstrap()
+    item, claim = ledger.add(), ledger.claim().claim
+    ledger.clock_offset_ms += 8 * 3_600_000
+    ledger.finish_selfplay(item, claim, 2 * SELFPLAY_DONE.games)
+    found = ShareAllocator().compute(ledger.state, PipelineSettings(), None, ledger.clock_offset_ms)
+    assert found.seconds_per_game[SMALL] == pytest.approx(2)

@@ -97,8 +97,7 @@ class FeedbackCluster:
     def measure_game_time(self, config: str) -> None:
         """Complete a self-play item at one second per game."""
         item, claimed = self.ledger.add(config=config), self.ledger.claim()
-        self.ledger.clock_offset_ms += 1000 * SELFPLAY_DONE.games
-        self.ledger.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=SELFPLAY_DONE))
+        self.ledger.finish_selfplay(item, claimed.claim, SELFPLAY_DONE.games)
 
     @property
     def now_ms(self) -> int:

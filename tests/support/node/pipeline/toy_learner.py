@@ -287,6 +287,8 @@ class ToyLearner:
                 )
             case EvaluationWork() as work:
                 outcome = match(*self.play_match(item.config, work))
+        assert item.claim is not None
+        outcome = replace(outcome, seconds=max(1.0, self.now + 1 - item.claim.at_ms / 1000))
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
 
     def train(self, config: str, work: TrainingWork) -> ToyModel:

@@ -232,6 +232,12 @@ class Ledger:
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
         return sha(model)
 
+    def finish_selfplay(self, item: int, claim: int, seconds: float) -> None:
+        """Complete a self-play item whose job ran for `seconds` from now."""
+        self.clock_offset_ms += int(1000 * seconds)
+        outcome = SelfplayOutcome(SELFPLAY_DONE.games, SELFPLAY_DONE.decisions, seconds)
+        self.do(c.CompleteWork(item=item, claim=claim, outcome=outcome))
+
     def record(self, model: str, opponent: str, *histogram: int) -> None:
         """Queue, claim and complete a match."""
         item = self.add(EvaluationWork(model, opponent, max(20, sum(histogram)), 32), priority=1000)
