@@ -16,7 +16,6 @@ import torch
 
 from ringrift import Game, Model, builtin, load_model
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.evaluation.matches import EQUAL_TIME_SIMULATIONS
 from ringrift.player.first_turn import is_first_turn
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
@@ -26,6 +25,8 @@ from ringrift.wire.presets import (
     SERVABLE_PRESETS,
     SERVING_COSTS,
 )
+
+SIMULATIONS = 256
 
 
 def create_model(config: Config, preset: str, directory: Path) -> Model:
@@ -56,11 +57,11 @@ def sample_positions(config: Config, count: int) -> list[Game]:
 def measure_costs(models: dict[str, Model], positions: list[Game]) -> dict[str, float]:
     seconds = dict.fromkeys(models, 0.0)
     for model in models.values():
-        model.best_move(positions[0], simulations=EQUAL_TIME_SIMULATIONS)
+        model.best_move(positions[0], simulations=SIMULATIONS)
     for position in positions:
         for preset, model in models.items():
             started = time.process_time()
-            model.best_move(position, simulations=EQUAL_TIME_SIMULATIONS)
+            model.best_move(position, simulations=SIMULATIONS)
             seconds[preset] += time.process_time() - started
     return {preset: it / seconds["scout"] for preset, it in seconds.items()}
 

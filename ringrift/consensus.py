@@ -16,7 +16,7 @@ from ringrift.train.stats.panel.promotion import (
     verify_certificate,
     vote_on_promotion,
 )
-from ringrift.train.stats.promotion import SMALL_GAIN_TEST
+from ringrift.train.stats.sequential import SMALL_GAIN_TEST
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import verify_fork_proof
 from ringrift.wire.panel_reports import decode_reports, encode_report

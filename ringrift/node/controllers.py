@@ -139,8 +139,7 @@ def build_controllers(
 
     def observe_candidates(ctx: ControlContext) -> Candidates:
         blocked = ctx.blocked_nodes("evaluation")
-        ratings = {} if ctx.models is None else {it.sha256: it.rating for it in ctx.models.models}
-        evaluators = Evaluators(ctx.state, ctx.settings, ctx.unreachable(), blocked, ratings)
+        evaluators = Evaluators(ctx.state, ctx.settings, ctx.unreachable(), blocked)
         return lifecycle.observe(evaluators, ctx.term, ctx.now, ctx.now_ms)
 
     def replace_champions(ctx: ControlContext) -> Sequence[Command]:

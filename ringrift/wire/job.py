@@ -228,6 +228,8 @@ during an upgrade, and a certificate's seed identifies its games.
 """
 UNDECIDED_SEED_PREFIX = "00000003"
 """Like `INDEXED_SEED_PREFIX`, without the openings that the first player can win in one turn."""
+SERVED_SEED_PREFIX = "00000004"
+"""Like `UNDECIDED_SEED_PREFIX`, for a panel whose test has a fixed length and is `served`."""
 
 
 class EvaluationJob(_Job, frozen=True, tag="evaluation"):
@@ -237,19 +239,20 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
 
     Attributes:
         opponent: A model, or a baseline's name and version.
-        openings: The number of random openings, or the maximum if `error` is set.
+        openings: The number of random openings.
         simulations: Simulations per move, without noise. 0 plays the policy's top move, and 1 is
             invalid.
         reverse: Give the opponent one seat and the candidate the others.
         seed: The seed for openings, shared by all parts of a match. Defaults to the run ID.
         first_opening: The first opening's number, for playing a match in parts.
         judge: A model used to filter out unbalanced openings.
-        error: The error rate of the sequential promotion test, which may end the match early.
         games: If given, play only these games, where game `opening * seats + seat` has the
             candidate in that seat. The result is then `GamesDone`.
         undecided_openings: Skip the openings that the first player can win in one turn. For
             `games`, the seed's prefix determines this instead.
         opponent_simulations: Replaces `simulations` for an opponent that is a model.
+        served: Models use best-first search, and run their simulations per move on average. An
+            opponent model also selects even openings with that search, instead of `judge`.
     """
 
     candidate: Weights
@@ -261,10 +264,10 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     seed: Annotated[str, msgspec.Meta(max_length=64)] = ""
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 0
     judge: Weights | None = None
-    error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     games: tuple[Annotated[int, msgspec.Meta(ge=0, le=1_000_000)], ...] = ()
     undecided_openings: bool = True
     opponent_simulations: Simulations | None = None
+    served: bool = False
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob
@@ -451,8 +454,6 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
         distinct_games: The number of distinct final positions. Below 90%, the match is invalid.
         openings: Each opening's symmetry-invariant hash, as 16 hex digits.
         finals: The hashes of the final positions from each opening, as 16 hex digits.
-        early: Whether a sequential test was allowed to end the match.
-        verdict: That test's result: `accepted`, `rejected`, or `continue` if openings ran out.
         unbalanced_openings: The number of openings for which the judge rejected every attempt.
     """
 
@@ -466,8 +467,6 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
     first_opening: int = 0
     openings: tuple[str, ...] = ()
     finals: tuple[tuple[str, ...], ...] = ()
-    early: bool = False
-    verdict: str | None = None
     unbalanced_openings: int = 0
 
 

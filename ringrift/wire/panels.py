@@ -10,7 +10,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from ringrift.base.config_names import count_players
-from ringrift.wire.job import ConfigName, RunId, Sha256, Simulations
+from ringrift.wire.job import SERVED_SEED_PREFIX, ConfigName, RunId, Sha256, Simulations
 
 MIN_PANEL_SIZE: Final = 3
 MAX_PANEL_SIZE: Final = 13
@@ -89,7 +89,7 @@ class Terms(_Document, frozen=True, kw_only=True):
         seed: The seed of the openings, drawn by the leader after the candidate was published.
         members: The members, in a fixed order.
         attempt: The number of tests that this candidate has started against this champion.
-        error: The allowed probability of promoting a candidate that equals the champion.
+        error: A sequential test's probability of promoting a candidate that equals the champion.
         simulations: Simulations per move. Nodes may use more against the baselines.
         openings: The length of a baseline match.
         champion_baseline: The champion's histogram against the heuristic baseline, if known.
@@ -119,6 +119,14 @@ class Terms(_Document, frozen=True, kw_only=True):
     @property
     def seats(self) -> int:
         return count_players(self.config)
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the test has a fixed length and plays the served search.
+
+        The seed marks this, because released clients reject new fields.
+        """
+        return self.seed.startswith(SERVED_SEED_PREFIX)
 
     def find_position(self, node: str) -> int | None:
         """Return a node's position in the panel, or None if it is not a member."""

@@ -44,7 +44,7 @@ SMALL_RUNS = {
     "experiments.larger_network": (
         "--games 60 --sizes 2x32 4x32 --reuse 0.5 --timed-games 2 0 --out OUT"
     ),
-    "experiments.promotion": "--challengers 10",
+    "experiments.promotion": "--challengers 10 --runs 1",
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
     "experiments.rating_agreement": "OUT builtin --config hex8_2p --selfplay-s 10 --games 4",
     "experiments.ratings": "--runs 2",

@@ -158,10 +158,8 @@ def summarize_work(item: Item) -> str:
             candidate=candidate, opponent=opponent, openings=openings, rating=str()
         ):
             return f"rate {_name_match(candidate, opponent)} from {plural(openings, 'opening')}"
-        case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
-            qualifier = "" if error is None else "up to "
-            length = f"{qualifier}{plural(openings, 'opening')}"
-            return f"{_name_match(candidate, opponent)} from {length}"
+        case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings):
+            return f"{_name_match(candidate, opponent)} from {plural(openings, 'opening')}"
 
 
 def _name_match(candidate: str, opponent: str) -> str:

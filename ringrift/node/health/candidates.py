@@ -1,28 +1,25 @@
 """Explain what each candidate's promotion test is doing or waiting for. Performs no I/O."""
 
-import math
 from typing import Final
 
+from ringrift.base.config_names import count_players
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.evaluation.budget import may_start_match
-from ringrift.node.pipeline.evaluation.challenges import list_queues
-from ringrift.node.pipeline.evaluation.matches import Challenge, build_title_test, choose_test
+from ringrift.node.pipeline.evaluation.budget import may_start_test
+from ringrift.node.pipeline.evaluation.challenges import is_running, list_queues
+from ringrift.node.pipeline.evaluation.matches import Challenge
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.promotion import promotion_test
-from ringrift.train.stats.scores import Score
+from ringrift.train.stats.fixed_length import run_test
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView
 
 BUDGET_CHECK_INTERVAL_S: Final = 10.0
-FIRST_TEST_GAMES: Final = 1_000
-"""The games in which a holder's first test proves the smallest lead that keeps it running."""
 
 
 class BudgetTracker:
-    """A cache of the candidates whose next match the evaluation budget delays.
+    """A cache of the candidates whose test the evaluation budget delays.
 
     A check visits every completed item of a configuration. To avoid blocking the event loop, each
     update checks at most one configuration.
@@ -32,7 +29,9 @@ class BudgetTracker:
         self._due_at: dict[str, float] = {}
         self._delayed: dict[str, list[str]] = {}
 
-    def update(self, state: ClusterState, settings: PipelineSettings, now: float) -> frozenset[str]:
+    def update(
+        self, state: ClusterState, settings: PipelineSettings, now: float, now_ms: int
+    ) -> frozenset[str]:
         """Check the most overdue configuration, and return the hashes of all delayed candidates."""
         due = [it for it in state.configs.rows if self._due_at.setdefault(it, now) <= now]
         if due:
@@ -40,9 +39,10 @@ class BudgetTracker:
             self._due_at[config] = now + BUDGET_CHECK_INTERVAL_S
             queues = list_queues(state, config)
             tested = (it for queue in queues for it in queue.challengers[:1])
-            # A lead in the ratings needs no check here, because its match is queued immediately.
             self._delayed[config] = [
-                it.model.sha256 for it in tested if not may_start_match(state, it, settings, {})
+                it.model.sha256
+                for it in tested
+                if not is_running(state, it) and not may_start_test(state, it, settings, now_ms)
             ]
         return frozenset(sha256 for hashes in self._delayed.values() for sha256 in hashes)
 
@@ -61,7 +61,7 @@ def build_candidate_views(
                     "behind",
                     f"waits for the verdict on generation {models[0].generation}",
                 )
-            games_left = _count_games_left(state, challengers[0]) if model is models[0] else None
+            games_left = _count_games_left(challengers[0]) if model is models[0] else None
             views.append(_build_view(model, *explanation, games_left))
         views += [_build_view(model, "behind", f"will be skipped: {why}") for model, why in skipped]
     return tuple(sorted(views, key=lambda view: view.generation))
@@ -73,15 +73,13 @@ def _build_view(
     return PromotionTestView(model.sha256, model.generation, state, text, games_left)
 
 
-def _count_games_left(state: ClusterState, challenge: Challenge) -> int | None:
+def _count_games_left(challenge: Challenge) -> int | None:
     if challenge.holder is None:
         return None
+    seats = count_players(challenge.model.config)
     played = challenge.model.matches.get(challenge.holder)
-    games = 0 if played is None else Score(played.histogram).games
-    first = promotion_test(1, choose_test(state))
-    strictness = build_title_test(state, challenge).accepts_at / first.accepts_at
-    left = math.ceil(FIRST_TEST_GAMES * strictness) - games
-    return left if left > 0 else None
+    result = run_test((0,) * (seats + 1) if played is None else played.histogram)
+    return seats * result.openings_left or None
 
 
 def _explain_test(

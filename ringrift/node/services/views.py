@@ -83,6 +83,7 @@ class ViewService(Service):
         node = self._node
         replica = node.replica
         now = node.clock.now()
+        now_ms = node.clock.wall_ms()
         settings = effective_settings(replica.state, node.settings)
         observed = Observation(
             me=node.me,
@@ -90,7 +91,7 @@ class ViewService(Service):
             standings=node.gossip.member_statuses(),
             soft=node.gossip.soft_states(),
             heard_s=node.gossip.last_contact_ages(),
-            now_ms=node.clock.wall_ms(),
+            now_ms=now_ms,
             uptime_s=now - self._started_at,
             leader_id=replica.leader_id,
             term=replica.term,
@@ -106,7 +107,7 @@ class ViewService(Service):
             history=node.recorder,
             last_nodes=node.recorder.last_nodes,
             shares=self.compute_shares(),
-            over_budget=self._budget.update(replica.state, settings.pipeline, now),
+            over_budget=self._budget.update(replica.state, settings.pipeline, now, now_ms),
             settings=settings,
             joined=has_joined(replica.state, node.me, node.boot),
             planned_boot=is_planned_restart(node.options.previous_exit),

@@ -12,7 +12,8 @@ from ringrift.node.state.state import MAX_STATE_BYTES
 
 COMMAND_NAMES: Final[tuple[str, ...]] = tuple(kind.__name__ for kind in get_args(Command))
 MIN_SEEDS_FOR_ALL_COMMANDS: Final = 100
-FALSE_PROMOTION_RATE: Final = 0.05
+FALSE_PROMOTION_RATE: Final = 0.2
+"""The margin of the test lets about one equal candidate in seven pass."""
 FALSE_ALARM_RATE: Final = 1e-6
 """The chance that a correct pipeline fails the check of its false promotion rate."""
 EVENT_LABELS: Final = {

@@ -2,8 +2,7 @@
 
 A node that fails is quarantined, and its results since its last pass are withdrawn. This can be
 undone: `games undrop` restores its games until they expire, a manual promotion restores a model,
-and matches are played again. A repeated test uses part of the error budget, or a node could get a
-weak candidate promoted by failing on purpose.
+and matches are played again.
 """
 
 from collections.abc import Container, Iterator

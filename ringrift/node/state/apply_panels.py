@@ -12,7 +12,7 @@ from ringrift.node.state.apply_claims import is_excused
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Verdict
-from ringrift.node.state.panels import Abandonments, OpenStage, Panel
+from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
 from ringrift.node.state.tallies import DecidedTest, Tally, UncertifiedTest
@@ -23,6 +23,7 @@ from ringrift.node.state.work import (
     EvaluationOutcome,
     EvaluationWork,
     Item,
+    ServedOutcome,
 )
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.scores import build_histogram
@@ -260,8 +261,7 @@ def save_panel(tables: Tables, panel: Panel) -> None:
         for task, result in zip(stage.tasks, stage.results, strict=True):
             if stage.kind != "match" or result is None or task.member in panel.excluded:
                 continue
-            is_timed = terms.champion_simulations and task.opponent == terms.champion
-            outcome = (EqualTimeOutcome if is_timed else EvaluationOutcome)(
+            outcome = _choose_outcome_type(terms, task.opponent)(
                 build_histogram(result.count_block_wins(terms.seats), terms.seats),
                 result.distinct_openings,
                 result.distinct_games,
@@ -271,6 +271,14 @@ def save_panel(tables: Tables, panel: Panel) -> None:
             before = matches.get(task.opponent)
             matches[task.opponent] = outcome if before is None else before.plus(outcome)
     tables.models.rows[terms.candidate] = replace(model, matches=matches)
+
+
+def _choose_outcome_type(terms: Terms, opponent: str) -> type[EvaluationOutcome]:
+    if opponent != terms.champion:
+        return EvaluationOutcome
+    if terms.champion_simulations:
+        return EqualTimeOutcome
+    return ServedOutcome if terms.is_served else EvaluationOutcome
 
 
 def propose_promotion(tables: Tables, command: c.ProposePromotion, position: LogPosition) -> Effect:
@@ -334,7 +342,7 @@ def _record_abandonment(
     tables: Tables, terms: Terms, command: c.AbandonPanel, position: LogPosition
 ) -> None:
     spend_tests(tables, terms.config, terms.champion, terms.attempt if command.fall_back else 0)
-    row = tables.panels.abandonments[terms.config]
+    row = tables.panels.find_abandonments(terms.config, terms.champion)
     tables.panels.abandonments[terms.config] = replace(
         row,
         count=row.count + 1,
@@ -345,11 +353,11 @@ def _record_abandonment(
 
 
 def spend_tests(tables: Tables, config: str, holder: str | None, tests: int) -> None:
-    """Charge a title holder's error budget for tests that no verdict records."""
+    """Record tests that have no verdict, for the error budget of the formats before 19."""
+    if tables.parameters.current.format >= formats.SERVED_TESTS:
+        return
     panels = tables.panels
-    row = panels.abandonments.get(config) or Abandonments(
-        count=0, at_ms=0, reason="", nodes=(), champion=holder, spent_tests=0
-    )
+    row = panels.find_abandonments(config, holder)
     others: dict[str, int] = {}
     if tables.parameters.current.format >= formats.TITLES:
         for other in list_holders(tables.configs, config):

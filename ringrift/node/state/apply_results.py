@@ -10,6 +10,7 @@ from ringrift.node.state.formats import (
     JOB_DURATIONS,
     LEARNING_CONTROLS,
     PANEL_REFILLS,
+    SERVED_TESTS,
 )
 from ringrift.node.state.models import MAX_MODELS, Imported, Model
 from ringrift.node.state.queue import Failure
@@ -25,6 +26,7 @@ from ringrift.node.state.work import (
     Outcome,
     SelfplayOutcome,
     SelfplayWork,
+    ServedOutcome,
     TrainingOutcome,
     TrainingWork,
     TransferOutcome,
@@ -153,6 +155,8 @@ def _record_match(
         outcome = replace(outcome, early=True)
     if isinstance(work.simulations, EqualTime):
         outcome = EqualTimeOutcome(*astuple(outcome))
+    elif work.is_title_test and tables.parameters.current.format >= SERVED_TESTS:
+        outcome = ServedOutcome(*astuple(outcome))
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
     # A candidate has one tally, so a match against the other title holder is not added to it.
     test = tables.tallies.rows.get(work.candidate)

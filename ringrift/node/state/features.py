@@ -96,6 +96,9 @@ class Features:
     training_threads = Feature(f.TRAINING_THREADS)
     growth_trials = Feature(f.GROWTH_TRIALS)
 
+    # Format 19.
+    served_tests = Feature(f.SERVED_TESTS)
+
     is_newest = Feature(f.NEWEST)
 
     def __init__(self, state_format: int = 1) -> None:

@@ -196,6 +196,9 @@ GROWTH_TRIALS = 18
 JOB_DURATIONS = 19
 """A completed claim records the seconds that its job reported."""
 
+SERVED_TESTS = 19
+"""Promotion tests have a fixed length, and play the served search from even openings."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 
@@ -314,6 +317,7 @@ SINCE: dict[str, int] = {
     "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
     "StartTest": STORED_TITLES,
     "title_tests": STORED_TITLES,
+    "ServedOutcome": SERVED_TESTS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

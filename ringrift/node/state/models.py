@@ -23,6 +23,7 @@ from ringrift.node.state.work import (
     Count,
     EqualTimeOutcome,
     EvaluationOutcome,
+    ServedOutcome,
     TrainingOutcome,
 )
 from ringrift.wire.actions import TitleName
@@ -124,15 +125,6 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
             archived=archived,
         )
 
-    def count_panel_attempts(self, champion: str | None) -> int | None:
-        """Return the tests that it used against `champion`, or None without such a panel."""
-        if self.evidence:
-            terms = self.evidence.terms
-            return terms.attempt if terms.champion == champion else None
-        if self.archived and self.archived.members and self.against == champion:
-            return self.archived.attempt
-        return None
-
     @property
     def has_details(self) -> bool:
         """Whether it holds checks or evidence."""
@@ -192,7 +184,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
     games_seen: int
     rows_seen: int
     training: TrainingOutcome | None
-    matches: dict[str, EvaluationOutcome | EqualTimeOutcome] = {}
+    matches: dict[str, EvaluationOutcome | EqualTimeOutcome | ServedOutcome] = {}
     verdict: Verdict | None = None
     copies: tuple[str, ...] | UnsetType = UNSET
     state_copies: tuple[str, ...] | UnsetType = UNSET

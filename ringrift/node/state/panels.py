@@ -83,7 +83,7 @@ class Abandonments(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_li
         nodes: The members that kept the latest from finishing.
         champion: The champion that the latest was testing against.
         spent_tests: The tests against `champion` that ended in a fallback, or were withdrawn
-            (format 16). They count towards the error budget, but no verdict records them.
+            (formats 16 to 18). Only the digest still depends on them.
         other_spent_tests: The same for the other title's holder, by its hash (format 17).
     """
 
@@ -102,6 +102,12 @@ class Panels:
     def __init__(self) -> None:
         self.rows: Table[str, Panel] = Table("panels")
         self.abandonments: Table[str, Abandonments] = Table("abandonments")
+
+    def find_abandonments(self, config: str, champion: str | None) -> Abandonments:
+        """Return a configuration's row, or an empty one that has yet to be stored."""
+        return self.abandonments.get(config) or Abandonments(
+            count=0, at_ms=0, reason="", nodes=(), champion=champion, spent_tests=0
+        )
 
     def count_spent_tests(self, config: str, champion: str | None) -> int:
         """Return the number of tests against a champion that no verdict records."""

@@ -6,9 +6,11 @@ they do not depend on the order in which items were added and evicted.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from ringrift.node.state.work import EqualTime, EvaluationWork, Item, Kind, SelfplayWork
+from ringrift.node.state.work import EvaluationWork, Item, Kind
+
+Purpose = Literal["test", "rating"]
 
 
 class WorkGroup(NamedTuple):
@@ -16,25 +18,20 @@ class WorkGroup(NamedTuple):
 
     Attributes:
         is_large: Whether their model is large, as defined by `Needs.is_large`.
-        opponent: The opponent of a promotion match, or None for other work.
-        is_automatic_rating: Whether they are rating matches that the leader has queued.
-        timed_candidate: The candidate of a match at equal time, or None for other work.
+        purpose: The budget that their time is charged to, or None for other work.
     """
 
     node: str
     kind: Kind
     is_large: bool
-    opponent: str | None
-    is_automatic_rating: bool
-    timed_candidate: str | None
+    purpose: Purpose | None
 
 
 class WorkTime(NamedTuple):
-    """A group's items, their milliseconds, and their self-play games times the search budget."""
+    """A group's items and their milliseconds."""
 
     items: int = 0
     ms: int = 0
-    simulations: int = 0
 
 
 Groups = dict[WorkGroup, WorkTime]
@@ -70,24 +67,18 @@ class TimeIndex:
 
 def _find_group(item: Item) -> WorkGroup:
     assert item.claim is not None, item
-    match = item.payload if isinstance(item.payload, EvaluationWork) else None
-    return WorkGroup(
-        node=item.claim.node,
-        kind=item.kind,
-        is_large=item.needs.is_large,
-        opponent=None if match is None or match.rating else match.opponent,
-        is_automatic_rating=match is not None and match.rating == "automatic",
-        timed_candidate=match.candidate
-        if match and isinstance(match.simulations, EqualTime)
-        else None,
-    )
+    return WorkGroup(item.claim.node, item.kind, item.needs.is_large, _find_purpose(item))
+
+
+def _find_purpose(item: Item) -> Purpose | None:
+    """Requested matches are other work, or they could use up a budget."""
+    if not isinstance(item.payload, EvaluationWork) or item.payload.rating == "manual":
+        return None
+    return "rating" if item.payload.rating else "test"
 
 
 def _measure(item: Item) -> WorkTime:
     # Only the last attempt is timed. Where hosts vanish every few minutes, the lost attempts play
     # over a third of the games.
     attempts = 1 if item.kind == "evaluation" else max(1, item.attempts)
-    simulations = 0
-    if isinstance(item.payload, SelfplayWork) and item.outcome is not None:
-        simulations = item.outcome.games * item.payload.full_simulations
-    return WorkTime(1, attempts * item.duration_ms, attempts * simulations)
+    return WorkTime(1, attempts * item.duration_ms)

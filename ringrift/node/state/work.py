@@ -256,7 +256,7 @@ class EvaluationWork(
 
     Attributes:
         openings: Number of openings to play. Before format 12, at least `MIN_MATCH_OPENINGS`.
-        error: Error rate of a sequential test that can end the match before `openings` is reached.
+        error: The error rate of a sequential test in format 1. Jobs ignore it.
         first_opening: Offset of this chunk in a longer match, whose results accumulate.
         rating: How a rating match was requested (format 12). It has its own openings, is recorded
             separately from the pair's promotion match, and never affects a verdict.
@@ -295,6 +295,16 @@ class EvaluationWork(
         if isinstance(self.simulations, EqualTime):
             return self.simulations.candidate, self.simulations.opponent
         return self.simulations, self.simulations
+
+    @property
+    def has_model_opponent(self) -> bool:
+        """Whether the opponent is a model's hash, and not a baseline's name."""
+        return len(self.opponent) == len(self.candidate)
+
+    @property
+    def is_title_test(self) -> bool:
+        """Whether this is a promotion match against a model."""
+        return self.has_model_opponent and not self.rating
 
     @property
     def match_key(self) -> str:
@@ -394,8 +404,7 @@ class EvaluationOutcome(
 ):
     """A match result. `histogram[k]` counts openings in which the candidate won k rotations.
 
-    `early` means that a sequential test could stop the match, which biases the score away from
-    even.
+    `early` means that a test could stop the match, which biases the score away from even.
     """
 
     histogram: Annotated[tuple[Count, ...], msgspec.Meta(min_length=3, max_length=5)]
@@ -412,7 +421,6 @@ class EvaluationOutcome(
             done.distinct_openings,
             done.distinct_games,
             done.seconds,
-            done.early,
         )
 
     def plus(self, chunk: "EvaluationOutcome") -> "EvaluationOutcome":
@@ -431,6 +439,10 @@ class EvaluationOutcome(
 
 class EqualTimeOutcome(EvaluationOutcome, frozen=True, tag="equal-time"):
     """The stored result of a match at `EqualTime`, which is not on the scale of the ratings."""
+
+
+class ServedOutcome(EvaluationOutcome, frozen=True, tag="served"):
+    """The stored result of a test from even openings, whose leads are larger (format 19)."""
 
 
 Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome | TaskResult

@@ -98,7 +98,7 @@ def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
     yield Case("training on a full window", _train_on_full_window)
     yield Case("match with unequal simulations", _play_unequal_match, _MULTIPLAYER)
     yield Case("match against the built-in model", _play_builtin_model)
-    yield Case("sequential match", _play_sequential_match)
+    yield Case("served match", _play_served_match)
     yield Case("transfer from square8_4p", _transfer_back)
 
 
@@ -275,8 +275,8 @@ def _play_builtin_model(jobs: CaseJobs) -> None:
     jobs.match(ANCHOR, get_baseline_name(file.sha256))
 
 
-def _play_sequential_match(jobs: CaseJobs) -> None:
-    jobs.match(ANCHOR, RANDOM_NAME, openings=24, simulations=0, error=0.05)
+def _play_served_match(jobs: CaseJobs) -> None:
+    jobs.match(ANCHOR, ANCHOR, simulations=8, opponent_simulations=4, served=True)
 
 
 def _transfer_back(jobs: CaseJobs) -> None:

@@ -1,8 +1,6 @@
 """Run evaluation jobs: load the players, play the match and report progress."""
 
 from collections.abc import Callable
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 from ringrift import builtin
@@ -11,21 +9,22 @@ from ringrift.engine.state import tables_for
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.base.model_export import inspect_model_file
-from ringrift.train.games.match import Match, merge_matches, play_games, play_match
+from ringrift.train.games.match import Match, play_games, play_match
 from ringrift.train.games.openings import (
     Opening,
+    derive_even_openings,
     derive_openings,
     make_value_function,
     random_openings,
 )
-from ringrift.train.games.player import NetworkPlayer, Player, baseline, match_player
+from ringrift.train.games.player import NetworkPlayer, Player, ServedPlayer, baseline, match_player
 from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.search.search import SearchEvaluator
-from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
 from ringrift.wire.job import (
     GAMES_UNIT,
     INDEXED_SEED_PREFIX,
+    SERVED_SEED_PREFIX,
     UNDECIDED_SEED_PREFIX,
     EvaluationDone,
     EvaluationJob,
@@ -36,9 +35,6 @@ from ringrift.wire.job import (
 
 # Larger inference batches use more memory and are no faster on a CPU.
 _MAX_SLOTS = 128
-# Number of games between checks of the sequential test. A lower value shrinks inference batches,
-# and a higher value wastes games after the test has stopped.
-_GAMES_PER_CHUNK = 64
 # Concurrent games per job. A stopped job loses its unfinished games, so each limit is the smallest
 # that keeps the inference backend efficient.
 _SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 32
@@ -53,8 +49,8 @@ def run_evaluation(
 ) -> Finished:
     """Run an evaluation job.
 
-    A stopped fixed-length match returns its first complete blocks as a partial result. A stopped
-    sequential match or list of games has no result.
+    A stopped match returns its first complete blocks as a partial result. A stopped list of games
+    has no result.
 
     `networks` loads the evaluators. By default, inference runs in this process.
 
@@ -68,12 +64,7 @@ def run_evaluation(
     if job.games:
         listed = arena.play_listed_games()
         return Finished(result=listed, partial=listed is None)
-    if job.error is None:
-        match, verdict = arena.play_blocks(0, job.openings), None
-    else:
-        match, verdict = _play_sequential_match(
-            arena, job.openings, SequentialTest(error=job.error)
-        )
+    match = arena.play_blocks()
     if match is None:
         return Finished(result=None, partial=True)
     done = EvaluationDone(
@@ -87,11 +78,9 @@ def run_evaluation(
         first_opening=job.first_opening,
         openings=tuple(f"{key:016x}" for key in match.openings),
         finals=tuple(tuple(f"{final:016x}" for final in block) for block in match.finals),
-        early=match.early,
-        verdict=verdict,
         unbalanced_openings=sum(key in match.unbalanced for key in match.openings),
     )
-    return Finished(result=done, partial=job.error is None and len(match.blocks) < job.openings)
+    return Finished(result=done, partial=len(match.blocks) < job.openings)
 
 
 class _Arena:
@@ -118,27 +107,30 @@ class _Arena:
             if job.judge is None
             else make_value_function(self.tables, _load_local_evaluator(job, job.judge, "cpu"))
         )
+        # The opponent's own search selects them, so they are as reproducible as its games.
+        self._search_function = opponent.estimate if isinstance(opponent, ServedPlayer) else None
         self._reporter = ProgressReporter(
             context, unit=GAMES_UNIT, total=len(job.games) or job.openings * self.tables.players
         )
-        self._games = self._decisions = self._candidate_wins = 0
+        self._candidate_wins = 0
 
-    def play_blocks(self, first: int, openings: int) -> Match | None:
-        """Play `openings` blocks from offset `first` in the job, or fewer if stopped."""
+    def play_blocks(self) -> Match | None:
+        """Play the job's openings, or fewer if stopped."""
         return play_match(
             self.tables,
             self._lone,
             self._others,
             seed=self._seed,
-            openings=openings,
-            first_opening=self._job.first_opening + first,
+            openings=self._job.openings,
+            first_opening=self._job.first_opening,
             judge=self._value_function,
             stopping=self._context.stopping,
-            progress=partial(self._report_progress, self._games, self._decisions),
+            progress=self._report_progress,
             on_result=self._count_result,
             concurrent_games=self._concurrent_games,
-            keep_partial=self._job.error is None,
+            keep_partial=True,
             undecided=self._job.undecided_openings,
+            search=self._search_function,
         )
 
     def play_listed_games(self) -> GamesDone | None:
@@ -153,7 +145,7 @@ class _Arena:
             games,
             seed=self._seed,
             stopping=self._context.stopping,
-            progress=partial(self._report_progress, 0, 0),
+            progress=self._report_progress,
             on_result=self._count_result,
             concurrent_games=self._concurrent_games,
         )
@@ -167,8 +159,10 @@ class _Arena:
         )
 
     def _generate_openings(self, indices: list[int]) -> dict[int, Opening]:
+        if self._search_function is not None:
+            return derive_even_openings(self.tables, self._seed, indices, self._search_function)
         judge = self._value_function
-        undecided = self._job.seed.startswith(UNDECIDED_SEED_PREFIX)
+        undecided = self._job.seed.startswith((UNDECIDED_SEED_PREFIX, SERVED_SEED_PREFIX))
         if undecided or self._job.seed.startswith(INDEXED_SEED_PREFIX):
             return derive_openings(
                 self.tables, self._seed, indices, judge=judge, undecided=undecided
@@ -176,19 +170,16 @@ class _Arena:
         starts = random_openings(self.tables, self._seed, max(indices) + 1, judge=judge)
         return dict(enumerate(starts))
 
-    def _report_progress(
-        self, earlier_games: int, earlier_decisions: int, games: int, decisions: int
-    ) -> None:
-        self._games, self._decisions = earlier_games + games, earlier_decisions + decisions
+    def _report_progress(self, games: int, decisions: int) -> None:
         counters = {
-            "decisions": self._decisions,
+            "decisions": decisions,
             "evaluations": sum(player.evaluations for player in self._model_players),
         }
         # A game on a large board can take a minute, so decisions show progress in between.
-        gauges = {"decisions": float(self._decisions)}
-        if self._games:
-            gauges["score"] = self._candidate_wins / self._games
-        self._reporter.report(self._games, counters, gauges)
+        gauges = {"decisions": float(decisions)}
+        if games:
+            gauges["score"] = self._candidate_wins / games
+        self._reporter.report(games, counters, gauges)
 
     def _count_result(self, lone_won: bool) -> None:
         self._candidate_wins += lone_won != self._job.reverse
@@ -201,7 +192,8 @@ class _Arena:
         self._concurrent_games = max(self._concurrent_games, concurrent_games)
         # Each slot has a search tree, which takes megabytes on a large board.
         slots = min(slots, concurrent_games)
-        player = match_player(self.tables, evaluator, simulations, slots=slots)
+        create = ServedPlayer if self._job.served else match_player
+        player = create(self.tables, evaluator, simulations, slots=slots)
         self._model_players.append(player)
         return player
 
@@ -231,26 +223,3 @@ def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:
 def _load_local_evaluator(job: EvaluationJob, weights: Weights, device: Device) -> SearchEvaluator:
     config, path = Config.parse(job.config), Path(weights.path)
     return load_evaluator(config, path, seed=0, sha256=weights.sha256, device=device)
-
-
-def _play_sequential_match(
-    arena: _Arena, max_openings: int, test: SequentialTest
-) -> tuple[Match | None, str]:
-    """Play until the test stops or `max_openings` is reached. Return (match, verdict)."""
-    seats = arena.tables.players
-    max_openings = min(max_openings, test.max_blocks(seats))
-    parts: list[Match] = []
-    played, verdict = 0, "continue"
-    while verdict == "continue" and played < max_openings:
-        part = arena.play_blocks(
-            played, min(max(1, _GAMES_PER_CHUNK // seats), max_openings - played)
-        )
-        if part is None:
-            return None, verdict
-        parts.append(part)
-        played += len(part.blocks)
-        counted, result = find_stopping_point(merge_matches(parts).blocks, seats, test)
-        verdict = result.verdict
-        if verdict != "continue":
-            return replace(merge_matches(parts).truncate(counted), early=True), verdict
-    return replace(merge_matches(parts), early=True), verdict

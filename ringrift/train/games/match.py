@@ -6,7 +6,7 @@ either the candidate or its opponent can be the lone player.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import islice, product
 from typing import NamedTuple
 
@@ -15,8 +15,14 @@ from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SEAT, Moves, Row, Tables
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
-from ringrift.train.games.openings import Opening, ValueFunction, derive_openings
-from ringrift.train.games.player import Player, Position
+from ringrift.train.games.openings import (
+    Opening,
+    SearchFunction,
+    ValueFunction,
+    derive_even_openings,
+    derive_openings,
+)
+from ringrift.train.games.player import Player, Position, Savings
 from ringrift.train.stats.scores import Histogram, Score, build_histogram, check_diversity
 
 
@@ -29,7 +35,6 @@ class Match:
         openings: Symmetry-invariant hash of each block's opening.
         finals: Final position hashes, indexed by block and the lone player's seat.
         first_opening: Index of the first block's opening.
-        early: Whether early stopping was enabled, which biases the score away from even.
         unbalanced: Hashes of the openings that were played although the judge rejected them.
     """
 
@@ -37,7 +42,6 @@ class Match:
     openings: tuple[int, ...]
     finals: tuple[tuple[int, ...], ...]
     first_opening: int = 0
-    early: bool = False
     unbalanced: frozenset[int] = frozenset()
 
     @property
@@ -67,35 +71,6 @@ class Match:
         """The reason that the match is too repetitive to use, or None."""
         return check_diversity(self.score)
 
-    def truncate(self, blocks: int) -> "Match":
-        return replace(
-            self,
-            blocks=self.blocks[:blocks],
-            openings=self.openings[:blocks],
-            finals=self.finals[:blocks],
-        )
-
-
-def merge_matches(parts: Sequence[Match]) -> Match:
-    """Merge consecutive parts of a match. Raise ValueError if there are none or there is a gap."""
-    if not parts:
-        raise ValueError("A match must have at least one part.")
-    due = parts[0].first_opening
-    for part in parts:
-        if part.first_opening != due:
-            raise ValueError(
-                f"Expected a part starting at opening {due}, got {part.first_opening}."
-            )
-        due += len(part.blocks)
-    return Match(
-        tuple(wins for part in parts for wins in part.blocks),
-        tuple(key for part in parts for key in part.openings),
-        tuple(block for part in parts for block in part.finals),
-        parts[0].first_opening,
-        any(part.early for part in parts),
-        frozenset(key for part in parts for key in part.unbalanced),
-    )
-
 
 @dataclass(slots=True)
 class _Game:
@@ -104,6 +79,7 @@ class _Game:
     state: Row
     legal: Moves
     rng: Rng
+    savings: tuple[Savings, ...]  # by seat
     lone_has_moved: bool = False
 
 
@@ -122,6 +98,7 @@ def play_match(
     concurrent_games: int | None = None,
     keep_partial: bool = False,
     undecided: bool = True,
+    search: SearchFunction | None = None,
 ) -> Match | None:
     """Play each opening with `lone` in every seat. Games start in the order of their openings.
 
@@ -143,6 +120,7 @@ def play_match(
         keep_partial: If stopped, return the blocks before the first unfinished game. Later blocks
             are discarded even if they are complete, because they favor short games.
         undecided: Skip the openings that the first player can win in one turn.
+        search: Selects the openings that are close to even. It replaces `judge` and `undecided`.
 
     Returns:
         The results, or None if `stopping` returned True and no block was kept.
@@ -151,7 +129,10 @@ def play_match(
         ValueError: Too few suitable openings were found.
     """
     indices = range(first_opening, first_opening + openings)
-    starts = derive_openings(tables, seed, indices, judge=judge, undecided=undecided)
+    if search is None:
+        starts = derive_openings(tables, seed, indices, judge=judge, undecided=undecided)
+    else:
+        starts = derive_even_openings(tables, seed, indices, search)
     games = list(product(indices, range(tables.players)))
     results = play_games(
         tables,
@@ -205,9 +186,9 @@ def play_games(
         opening, seat = games[position]
         state = starts[opening].start.copy()
         legal, _ = referee.apply_forced_moves(state)
-        return _Game(
-            position, seat, state, legal, seed_rng(derive_seed(seed, "game", opening, seat))
-        )
+        rng = seed_rng(derive_seed(seed, "game", opening, seat))
+        savings = tuple(Savings() for _ in range(tables.players))
+        return _Game(position, seat, state, legal, rng, savings)
 
     waiting = map(start_game, range(len(games)))
     running = list(islice(waiting, concurrent_games))
@@ -244,7 +225,10 @@ def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Play
         game.lone_has_moved = True
     for player, due in ((lone, own), (others, rest)):
         positions = [
-            Position(game.state, referee.legal_moves(game.state), game.rng) for game in due
+            Position(
+                it.state, referee.legal_moves(it.state), it.rng, it.savings[int(it.state[SEAT])]
+            )
+            for it in due
         ]
         moves = player.choose(positions)
         for game, move in zip(due, moves, strict=True):

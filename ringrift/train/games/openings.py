@@ -6,7 +6,7 @@ which other openings are requested.
 """
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import count as numbers
 from itertools import islice
@@ -33,11 +33,18 @@ ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 MAX_OPENING_IMBALANCE = 0.3
 """Maximum difference between any seat's utility and `even_utility` in an accepted opening."""
 
+MAX_SEARCHED_IMBALANCE = 0.2
+"""The same limit for a search's utilities. Beyond it, the opening decides most pairs of games."""
+
+SearchFunction = Callable[[Sequence[Row]], Sequence[NDArray[np.float64]]]
+"""Function from states with at least two choices to each seat's utility after a search."""
+
 _LOG = logging.getLogger(__name__)
 
 _MAX_OPENING_TURNS = 3
 _ATTEMPTS_PER_OPENING = 50
 _MAX_ATTEMPTS_PER_INDEX = 1_000
+_MAX_SEARCHES_PER_INDEX = 40
 # Openings are evaluated in fixed batches. Model outputs vary slightly with the batch size, which
 # could otherwise change which openings are kept.
 _OPENING_BATCH_SIZE = 64
@@ -117,13 +124,49 @@ def derive_openings(
         return replace(derive(index, None), is_unbalanced=True)
 
     openings = {index: derive(index, judge) for index in dict.fromkeys(indices)}
+    _warn_of_unbalanced(openings)
+    return openings
+
+
+def derive_even_openings(
+    tables: Tables, seed: int, indices: Iterable[int], search: SearchFunction
+) -> dict[int, Opening]:
+    """Generate the openings with these indices that a search finds close to even.
+
+    As in `derive_openings`, the first player cannot win them in one turn, and an index whose
+    attempts are all rejected keeps its first one.
+
+    Raises:
+        ValueError: No playable opening was found for an index.
+    """
+    referee = Referee(tables)
+    even = even_utility(tables.players)
+    openings: dict[int, Opening] = {}
+    waiting = list(indices)
+    for attempt in range(_MAX_SEARCHES_PER_INDEX):
+        if not waiting:
+            break
+        drawn = derive_openings(tables, derive_seed(seed, "even opening", attempt), waiting)
+        states = [opening.start.copy() for opening in drawn.values()]
+        for state in states:
+            referee.apply_forced_moves(state)
+        for (index, opening), utilities in zip(drawn.items(), search(states), strict=True):
+            if np.abs(utilities - even).max() <= MAX_SEARCHED_IMBALANCE:
+                openings[index] = opening
+            elif index not in openings:
+                openings[index] = replace(opening, is_unbalanced=True)
+        waiting = [index for index in waiting if openings[index].is_unbalanced]
+    _warn_of_unbalanced(openings)
+    return openings
+
+
+def _warn_of_unbalanced(openings: Mapping[int, Opening]) -> None:
     if unbalanced := sum(opening.is_unbalanced for opening in openings.values()):
         _LOG.warning(
             "%d of %d openings are not filtered for balance: the judge rejected every attempt.",
             unbalanced,
             len(openings),
         )
-    return openings
 
 
 def random_openings(

@@ -1,7 +1,7 @@
 """Players for evaluation matches: search, raw policy, baselines and rating anchors."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import numpy as np
@@ -17,7 +17,7 @@ from ringrift.engine.rng import Rng
 from ringrift.engine.state import Moves, Row, Tables
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.search import kernels, rollouts
-from ringrift.train.search.search import Budget, Search, SearchEvaluator
+from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_scratch
 
 # Named like the engine's baselines: simulation count, then algorithm version.
@@ -26,15 +26,25 @@ _ROLLOUTS = 64
 # Each slot has a search tree, which takes megabytes on a large board.
 _ANCHOR_SLOTS = 32
 _LARGE_BOARD_ANCHOR_SLOTS = 8
+MAX_BUDGET_FACTOR = 3
+"""A move's budget is at most this many allowances, because a batch waits for its longest search."""
+
+
+@dataclass(slots=True)
+class Savings:
+    """The simulations that a seat was allowed earlier in its game, but did not run."""
+
+    simulations: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A game's state, legal moves and RNG at a decision."""
+    """A game's state, legal moves and RNG at a decision, and the mover's savings."""
 
     state: Row
     legal: Moves
     rng: Rng
+    savings: Savings = field(default_factory=Savings)
 
 
 class Player(Protocol):
@@ -94,6 +104,56 @@ class SearchPlayer:
             pass
         decisions = [self._search.result(slot) for slot in range(len(positions))]
         return [int(d.moves[d.winner]) for d in decisions]
+
+
+class ServedPlayer:
+    """A deterministic player with the best-first search that serves moves, at a fixed cost.
+
+    That search stops once its choice is clear, so equal budgets would hide the gain of a model that
+    stops sooner. Each move instead adds `allowance` simulations to the seat's savings, and only
+    those that run are deducted. Evaluations are not counted, because their reuse depends on the
+    other games in the batch, and an auditor must be able to replay a single game.
+    """
+
+    def __init__(
+        self, tables: Tables, evaluator: SearchEvaluator, allowance: int, *, slots: int
+    ) -> None:
+        self._allowance = allowance
+        self._max_budget = MAX_BUDGET_FACTOR * allowance
+        self._search = Search(tables, evaluator, slots=slots, simulations=self._max_budget)
+
+    @property
+    def evaluations(self) -> int:
+        return self._search.evaluations
+
+    def choose(self, positions: Sequence[Position]) -> list[int]:
+        for position in positions:
+            position.savings.simulations += self._allowance
+        requests = [(it.state, min(it.savings.simulations, self._max_budget)) for it in positions]
+        moves: list[int] = []
+        for position, (decision, spent) in zip(positions, self._run(requests), strict=True):
+            position.savings.simulations -= spent
+            moves.append(int(decision.moves[decision.winner]))
+        return moves
+
+    def estimate(self, states: Sequence[Row]) -> list[NDArray[np.float64]]:
+        """Search positions that have at least two choices, and return each seat's utility."""
+        requests = [(state, self._max_budget) for state in states]
+        return [decision.root_value for decision, _ in self._run(requests)]
+
+    def _run(self, requests: Sequence[tuple[Row, int]]) -> Iterator[tuple[Decision, int]]:
+        """Search each (state, budget), and yield its decision and the simulations that it ran."""
+        search = self._search
+        for start in range(0, len(requests), search.slots):
+            batch = requests[start : start + search.slots]
+            for slot, (state, budget) in enumerate(batch):
+                search.begin(slot, state, Budget(budget, budget, "best-first"), None)
+            while len(search.step()) < len(batch):
+                pass
+            for slot in range(len(batch)):
+                before = search.simulations
+                decision = search.result(slot)
+                yield decision, search.simulations - before
 
 
 class PolicyPlayer:

@@ -251,7 +251,7 @@ def build_raw_match(
         openings=done.openings,
         blocks=done.blocks,
         finals=done.finals,
-        early=done.early,
+        early=False,
         commit=commit,
         seconds=done.seconds,
         version=2 if undecided_openings else 1,

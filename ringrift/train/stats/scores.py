@@ -38,6 +38,11 @@ def build_histogram(wins_per_block: Sequence[int], rotations: int) -> Histogram:
     return tuple(counts)
 
 
+def sum_histograms(histograms: Sequence[Histogram], rotations: int) -> Histogram:
+    """Return the histogram of several parts of a match, of which there may be none."""
+    return tuple(map(sum, zip((0,) * (rotations + 1), *histograms, strict=True)))
+
+
 @dataclass(frozen=True, slots=True)
 class Score:
     """A candidate's result against one opponent.

@@ -119,6 +119,13 @@ def estimate_jointly(
     return replace(fitted, ratings=ratings, inherited=shifts)
 
 
+def scale_lead(match: Match, factor: float) -> Match:
+    """Return a match whose lead in Elo is multiplied by `factor`. A sweep stays one."""
+    own = (match.opponents * match.wins_a) ** factor
+    others = match.opponents * (match.games - match.wins_a) ** factor
+    return replace(match, wins_a=match.games * own / (own + others))
+
+
 def _drop_saturated_matches(
     matches: Sequence[Match], heuristic: str, anchors: AbstractSet[str]
 ) -> list[Match]:

@@ -90,7 +90,7 @@ class PromotionTestView(View, frozen=True):
         state: What its promotion test is doing. `budget` means that matches have used
             `pipeline.evaluation_share`, and `behind` that an older candidate is being tested.
         text: The state as a phrase that follows the model's name.
-        games_left: The games until the test would prove a lead of 30 Elo. Most tests end sooner.
+        games_left: The test games until the test's full length. A clear result ends it sooner.
             None without an opponent, behind another test, or beyond that limit.
     """
 
@@ -109,7 +109,7 @@ class NextStepView(View, frozen=True):
             training job, and `test` while there is a candidate.
         games: The estimated self-play games until training, or the test's `games_left`.
         eta_s: The estimated seconds until training. A test has no estimate, because chance decides
-            when a sequential test ends.
+            whether it ends early.
     """
 
     stage: Literal["selfplay", "queued", "training", "test"]

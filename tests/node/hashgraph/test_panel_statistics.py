@@ -21,8 +21,8 @@ from ringrift.consensus import (
     vote_on_promotion,
 )
 from ringrift.train.stats.panel.audits import find_owner
-from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SMALL_GAIN_TEST
+from ringrift.train.stats.panel.verdict import assess_evidence, pool_match
+from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
 from ringrift.wire.hashgraph import MAX_PAYLOAD_BYTES
 from ringrift.wire.votes import sign_vote
 from tests.support.node.hashgraph.panel_trials import CHAMPION, KEYS, Attack, Trial, make_terms
@@ -53,10 +53,12 @@ CERTIFICATE = certify(EVIDENCE)
     ],
     ids=str,
 )
-def test_liars_neither_force_nor_block_a_promotion(attack, size, liars, mixed) -> None:
-    elo = 0 if attack.helps else 100
+@pytest.mark.parametrize("served", [False, True])
+def test_liars_neither_force_nor_block_a_promotion(attack, size, liars, mixed, served) -> None:
+    elo = (-35 if served else 0) if attack.helps else 100
+    terms = make_terms(size, served=served)
     trials = [
-        Trial(seed, make_terms(size), elo, liars, attack, mixed=mixed, test=LARGE_GAIN_TEST)
+        Trial(seed, terms, elo, liars, attack, mixed=mixed, test=LARGE_GAIN_TEST)
         for seed in range(10)
     ]
     results = [trial.run() for trial in trials]
@@ -76,14 +78,37 @@ def test_liar_cannot_pass_an_equal_candidate_off_as_a_small_gain(mixed: bool) ->
 @pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p", "square8_4p"])
 @pytest.mark.parametrize("mixed", [False, True])
-def test_honest_panel_promotes_only_the_stronger_candidate(config: str, mixed: bool) -> None:
+@pytest.mark.parametrize("served", [False, True])
+def test_honest_panel_promotes_only_the_stronger_candidate(config, mixed, served) -> None:
     for seed in range(4):
         strong, weak = (
-            Trial(seed, make_terms(4, config), elo, mixed=mixed).run() for elo in (150, -100)
+            Trial(seed, make_terms(4, config, served=served), elo, mixed=mixed).run()
+            for elo in (150, -100)
         )
         assert strong.promoted and not weak.promoted
         assert strong.evidence.disputed == mixed
         assert not strong.accused and not weak.accused
+
+
+def test_undisputed_panel_plays_no_more_than_the_full_length() -> None:
+    trials = (Trial(seed, make_terms(5, served=True), 20).run() for seed in range(4))
+    scores = (pool_match(trial.evidence, CHAMPION) for trial in trials)
+    assert max(score.openings for score in scores) == 160
+
+
+def test_small_lead_is_certified_only_under_the_terms_of_a_served_test() -> None:
+    def lead_narrowly(terms):
+        matches = tuple(
+            replace(it, histogram=(8, 21, 11), distinct_openings=40, distinct_games=80)
+            if it.opponent == CHAMPION
+            else it
+            for it in EVIDENCE.matches
+        )
+        return certify(replace(EVIDENCE, terms=terms, matches=matches))
+
+    verify_certificate(lead_narrowly(make_terms(4, served=True)))
+    with pytest.raises(CertificateError, match="too few games"):
+        verify_certificate(lead_narrowly(TERMS))
 
 
 def test_members_play_distinct_games_and_never_audit_their_own() -> None:

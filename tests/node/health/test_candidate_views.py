@@ -8,6 +8,7 @@ from ringrift.node.health.candidates import BUDGET_CHECK_INTERVAL_S, BudgetTrack
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import EvaluationWork
 from ringrift.present.status_report import format_screen
 from tests.support.node.api.views import make_observation, make_status
@@ -26,7 +27,7 @@ def ledger() -> Ledger:
 
 
 def read_status(ledger: Ledger, settings: Settings | None = None):
-    delayed = BudgetTracker().update(ledger.state, PipelineSettings(), 0)
+    delayed = BudgetTracker().update(ledger.state, PipelineSettings(), 0, 0)
     return make_status(ledger, replace(make_observation(), over_budget=delayed, settings=settings))
 
 
@@ -34,7 +35,7 @@ def list_states(ledger: Ledger, settings: Settings | None = None) -> list[str]:
     return [each.state for each in read_status(ledger, settings).configs[0].candidates]
 
 
-def test_candidate_is_queued_plays_and_then_waits_for_the_budget(ledger):
+def test_candidate_waits_for_the_budget_only_before_its_test(ledger):
     item = ledger.add(MATCH)
     assert list_states(ledger) == ["queued"]
     claim = ledger.claim().claim
@@ -42,7 +43,10 @@ def test_candidate_is_queued_plays_and_then_waits_for_the_budget(ledger):
     ledger.clock_offset_ms += 60_000
     ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(5, 10, 5)))
     ledger.publish(12)
-    assert list_states(ledger) == ["budget", "behind"]
+    assert list_states(ledger) == ["waiting", "behind"]
+    assert read_status(ledger).configs[0].candidates[0].games_left == 280
+    ledger.do(c.Reject(config=CONFIG, model=sha(11), verdict=Verdict("rejected", None, (), "")))
+    assert list_states(ledger) == ["budget"]
 
     status = read_status(ledger)
     reason = status.configs[0].candidates[0].text
@@ -53,11 +57,11 @@ def test_candidate_is_queued_plays_and_then_waits_for_the_budget(ledger):
 def test_budget_is_checked_again_after_the_interval(ledger):
     tracker = BudgetTracker()
     settings = PipelineSettings()
-    assert tracker.update(ledger.state, settings, 0) == {sha(11)}
+    assert tracker.update(ledger.state, settings, 0, 0) == {sha(11)}
     win_promotion(ledger, sha(11))
 
-    assert tracker.update(ledger.state, settings, 1) == {sha(11)}
-    assert not tracker.update(ledger.state, settings, BUDGET_CHECK_INTERVAL_S)
+    assert tracker.update(ledger.state, settings, 1, 0) == {sha(11)}
+    assert not tracker.update(ledger.state, settings, BUDGET_CHECK_INTERVAL_S, 0)
 
 
 def test_required_panel_needs_three_evaluators(ledger):

@@ -11,7 +11,6 @@ from pathlib import Path
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster import expiry
-from ringrift.node.pipeline.evaluation import candidates
 from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -131,8 +130,7 @@ def describe(command: c.Command) -> str:
             return type(command).__name__
 
 
-def test_pipeline_matches_the_golden_trace(monkeypatch) -> None:
-    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 240)  # Keeps the trace short.
+def test_pipeline_matches_the_golden_trace() -> None:
     node = StandaloneNode()
     for tick in range(1, 21):
         node.lines.append(f"tick {tick}")

@@ -18,7 +18,6 @@ from ringrift.node.data.transfer import locate_blob
 from ringrift.node.net import credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.pipeline.evaluation import evidence
-from ringrift.node.pipeline.evaluation.matches import Challenge, build_title_test
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.training.retirement import compact_models
 from ringrift.node.services.evidence import Endorser, EvidenceWriter
@@ -35,7 +34,7 @@ from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
 from tests.support.node.context import fake_context
 from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, sha
+from tests.support.node.state.cluster import CLUSTER_ID, sha
 
 NOW = dt.datetime(2026, 6, 1, tzinfo=dt.UTC)
 ROOT = certificates.create_root(NOW)
@@ -254,23 +253,6 @@ def test_export_fails_rather_than_dropping_a_certificate(aged: Cluster) -> None:
     with pytest.raises(ModelUnavailableError):
         aged.verify_export(aged.promoted)
     assert not obtain_certificate(aged, aged.find(aged.rejected)).is_certified
-
-
-@pytest.mark.extended
-def test_error_budget_against_a_restored_champion_is_unchanged(aged: Cluster) -> None:
-    def compute_error() -> float:
-        current = aged.state.configs.rows[CONFIG].champion
-        aged.do(c.SetChampion(config=CONFIG, model=aged.first, reason="again", by="n"))
-        challenge = Challenge(aged.state.models.rows[candidate], "champion", aged.first)
-        error = build_title_test(aged.state, challenge).error
-        aged.do(c.SetChampion(config=CONFIG, model=current, reason="back", by="n"))
-        return error
-
-    candidate = aged.publish(0.5)
-    before = compute_error()
-    aged.archive()
-    assert aged.state.models.rows[aged.rejected].verdict.archived
-    assert compute_error() == before == pytest.approx(0.05 * 0.3 / (4 * 3))
 
 
 def test_certificate_stays_in_the_state_until_it_is_endorsed(aged: Cluster) -> None:

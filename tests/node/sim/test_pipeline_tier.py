@@ -41,7 +41,7 @@ for seed, detail in (0, "{}"), (12, "none"):
 def test_cluster_promotes_despite_a_faulty_worker(scenario, consensus, first_format) -> None:
     seed = SCENARIOS.index(scenario)
     plan = replace(
-        generate_plan(seed, 7, 2), consensus=consensus, first_format=first_format, upgrade_at_s=600
+        generate_plan(seed, 7, 3), consensus=consensus, first_format=first_format, upgrade_at_s=600
     )
     result = run_plan(seed, plan)
     assert result.violation is None
@@ -81,7 +81,7 @@ def test_unapplied_command_is_a_coverage_gap_from_hundred_seeds() -> None:
 
 @pytest.mark.parametrize(
     ("promoted", "tested", "is_violation"),
-    [(0, 0, False), (2, 2, False), (20, 200, False), (40, 200, True), (700, 10_000, True)],
+    [(0, 0, False), (2, 2, False), (55, 200, False), (80, 200, True), (2_300, 10_000, True)],
 )
 def test_false_promotion_rate_tolerates_chance(promoted, tested, is_violation) -> None:
     counts = PipelineCounts(events=Counter(equal_promoted=promoted, equal_tested=tested))

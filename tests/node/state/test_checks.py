@@ -123,8 +123,6 @@ def test_rejection_since_the_last_pass_is_tested_again(size: int, has_passed_sin
         cluster.do(c.PassCheck(node="n1", boot=1))
     cluster.strengths[model] = 0.7
     cluster.do(fail("n1"))
-    champion = cluster.state.configs.rows[CONFIG].champion
-    assert cluster.state.panels.count_spent_tests(CONFIG, champion) == (not has_passed_since)
     assert cluster.run(model).decision == ("rejected" if has_passed_since else "promoted")
 
 

@@ -190,7 +190,6 @@ def test_fallback_keeps_the_champions_games_and_complete_baseline_matches(cluste
         {cluster.champion: (True, True), "random-1": (False, False)} if fall_back else {}
     )
     assert cluster.list_event_names()[-1] == ("PANEL_FELL_BACK" if fall_back else "PANEL_ABANDONED")
-    assert cluster.state.panels.count_spent_tests(CONFIG, cluster.champion) == fall_back
 
 
 def test_promotion_without_the_panels_certificate_is_refused(staged):

@@ -164,7 +164,6 @@ def test_failed_check_discards_only_the_nodes_matches_since_its_last_pass(ledger
         [FIRST],
     ]
     assert [item.id for item in state.work.pending()] == chunks[1:]
-    assert state.panels.count_spent_tests(CONFIG, FIRST) == 1
 
 
 def test_match_that_was_running_during_the_last_pass_is_discarded(ledger):

@@ -32,6 +32,8 @@ from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContex
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.wire.job import (
+    SERVED_SEED_PREFIX,
+    UNDECIDED_SEED_PREFIX,
     EvaluationDone,
     EvaluationJob,
     JobSpec,
@@ -66,7 +68,12 @@ def item(payload: Payload) -> Item:
 
 
 def build_job(
-    item: Item, *, run_id: str = RUN, threads: int = 1, cache_root: Path = Path("/kept")
+    item: Item,
+    *,
+    run_id: str = RUN,
+    threads: int = 1,
+    cache_root: Path = Path("/kept"),
+    state_format: int = 1,
 ) -> JobSpec:
     context = BuildContext(
         config=item.config,
@@ -75,6 +82,7 @@ def build_job(
         out_dir=OUT,
         cache_root=cache_root,
         threads=threads,
+        features=Features(state_format),
     )
     return get_handler(item).build_job(item.payload, context)
 
@@ -161,7 +169,21 @@ def test_match_gives_each_player_its_own_budget() -> None:
     job = build_job(item_with(EVALUATION, opponent=SHARD, simulations=budgets, first_opening=40))
     assert (job.candidate.sha256, job.simulations) == (MODEL, 32)
     assert (job.opponent.sha256, job.opponent_simulations) == (SHARD, 256)
-    assert (job.first_opening, job.openings, job.judge) == (40, 20, job.opponent)
+    assert (job.first_opening, job.openings) == (40, 20)
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_served"),
+    [
+        ({"opponent": SHARD}, True),
+        ({"opponent": "heuristic-2"}, False),
+        ({"opponent": SHARD, "rating": "automatic"}, False),
+        ({"opponent": SHARD, "task": PanelTask(0, 0, SERVED_SEED_PREFIX, (0,))}, True),
+        ({"opponent": SHARD, "task": PanelTask(0, 0, UNDECIDED_SEED_PREFIX, (0,))}, False),
+    ],
+)
+def test_only_a_test_for_a_title_plays_the_served_search(changes, is_served: bool) -> None:
+    assert build_job(item_with(EVALUATION, **changes), state_format=NEWEST).served == is_served
 
 
 @pytest.mark.parametrize(("weights", "teacher"), [(None, "heuristic-3"), (MODEL, None)])

@@ -29,22 +29,14 @@ from tests.support.node.state.cluster import (
 def test_format_1_runs_the_champion_test_as_one_match() -> None:
     ledger = Ledger.bootstrap(1)
     champion = ledger.publish(5)
-    (fixed, _) = schedule_evaluations(ledger.state, PIPELINE)
     win_promotion(ledger, champion)
-    errors: list[float] = []
-    for number in (6, 7):
-        ledger.publish(number)
-        (planned,) = schedule_evaluations(ledger.state, PIPELINE)
-        assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
-        assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
-        # A sequential test can need more openings than a fixed match, so it gets more time.
-        assert isinstance(fixed, c.AddWork) and planned.timeout_s == 4 * fixed.timeout_s
-        assert planned.payload.error is not None
-        errors.append(planned.payload.error)
-        ledger.record(sha(number), champion, *WEAK)
-        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
-        assert verdicts(ledger)[-1] == "rejected"
-    assert errors[1] < errors[0]
+    ledger.publish(6)
+    (planned,) = schedule_evaluations(ledger.state, PIPELINE)
+    assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
+    assert (planned.payload.openings, planned.payload.first_opening) == (160, UNSET)
+    ledger.record(sha(6), champion, *WEAK)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger)[-1] == "rejected"
 
 
 def test_candidate_plays_the_champion_before_the_baselines() -> None:

@@ -4,10 +4,10 @@ import pytest
 
 from ringrift.node.state.formats import INDEXED_OPENINGS, NEWEST, PANELS
 from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import (
+from ringrift.train.stats.sequential import (
     LARGE_GAIN_TEST,
 )
-from ringrift.wire.job import INDEXED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
+from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
 from tests.support.node.pipeline.panels import PanelCluster
 
 
@@ -21,7 +21,11 @@ def test_panel_of_an_older_format_keeps_the_test_that_all_members_know() -> None
 
 @pytest.mark.parametrize(
     ("state_format", "prefix"),
-    [(INDEXED_OPENINGS, INDEXED_SEED_PREFIX), (NEWEST, UNDECIDED_SEED_PREFIX)],
+    [
+        (INDEXED_OPENINGS, INDEXED_SEED_PREFIX),
+        (18, UNDECIDED_SEED_PREFIX),
+        (NEWEST, SERVED_SEED_PREFIX),
+    ],
 )
 def test_panel_uses_openings_that_all_members_can_derive(state_format: int, prefix: str) -> None:
     cluster = PanelCluster(state_format=state_format)

@@ -143,14 +143,14 @@ def run_evaluation(spec: dict, pace_s: float) -> None:
         return
     opponent = spec["opponent"]
     rotations = int(spec["config"][-2])
-    openings = spec["openings"] if spec["error"] is None else 20  # Simulate early stopping.
+    openings = spec["openings"]
     openings = 5 if stopped else openings
     result = {
         "of": "evaluation",
         "opponent": opponent if isinstance(opponent, str) else opponent["sha256"],
         "blocks": [rotations] * openings, "rotations": rotations,
         "distinct_openings": openings, "distinct_games": rotations * openings,
-        "seconds": 0.1, "early": spec["error"] is not None,
+        "seconds": 0.1,
     }  # fmt: skip
     emit(line="finished", result=result, partial=stopped)
 

@@ -1,4 +1,4 @@
-"""Evaluation jobs: fixed-length, split, reversed and sequential matches."""
+"""Evaluation jobs: whole, split and reversed matches."""
 
 import itertools
 from unittest.mock import Mock
@@ -19,6 +19,7 @@ from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.train.tactics.wins import WinFinder, WinSearch
 from ringrift.wire.job import (
     INDEXED_SEED_PREFIX,
+    SERVED_SEED_PREFIX,
     UNDECIDED_SEED_PREFIX,
     EvaluationDone,
     EvaluationJob,
@@ -74,7 +75,6 @@ def test_fixed_length_match_plays_all_openings():
     result = run_to_completion()
     assert (result.opponent, result.rotations, result.reverse) == (RANDOM_NAME, 2, False)
     assert len(result.blocks) == len(result.openings) == len(result.finals) == 20
-    assert (result.early, result.verdict) == (False, None)
     assert result.distinct_openings == len(set(result.openings)) == 20
     assert result.distinct_games == len({final for block in result.finals for final in block})
 
@@ -140,25 +140,8 @@ def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPa
 
 
 @pytest.mark.extended
-def test_sequential_test_stops_match_early():
-    """A model ties every block against itself, so it is rejected at the first analysis."""
-    result = run_to_completion(opponent=MODEL, openings=100, error=0.035)
-    assert (result.verdict, result.early) == ("rejected", True)
-    assert result.blocks == (1,) * 20
-    assert len(result.openings) == len(result.finals) == 20
-
-
-@pytest.mark.extended
-def test_inconclusive_test_reports_continue():
-    result = run_to_completion(openings=20, error=1e-9)
-    assert (len(result.blocks), result.early) == (20, True)
-    assert result.verdict == "continue"
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("error", [None, 0.035])
-def test_job_stopped_before_its_first_complete_block_has_no_result(error: float | None):
-    finished, _ = run(stop_after=5, error=error)
+def test_job_stopped_before_its_first_complete_block_has_no_result():
+    finished, _ = run(stop_after=5)
     assert finished == Finished(result=None, partial=True)
 
 
@@ -180,14 +163,6 @@ def test_large_board_match_reports_decisions_before_any_game_ends():
 
 
 @pytest.mark.extended
-def test_progress_is_monotonic_across_chunks():
-    _, lines = run(opponent=MODEL, openings=70, error=0.001)
-    counts = [line.done for line in lines]
-    assert counts == sorted(counts)
-    assert all(line.total == 140 for line in lines)
-
-
-@pytest.mark.extended
 @pytest.mark.parametrize("reverse", [False, True])
 def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
     finished, lines = run(config="hex8_3p", simulations=0, reverse=reverse)
@@ -203,6 +178,7 @@ def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
         ({}, True),
         ({"undecided_openings": False}, False),
         ({"games": (0,), "seed": UNDECIDED_SEED_PREFIX}, True),
+        ({"games": (0,), "seed": SERVED_SEED_PREFIX}, True),
         ({"games": (0,), "seed": INDEXED_SEED_PREFIX}, False),
     ],
 )

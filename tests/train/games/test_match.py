@@ -8,7 +8,7 @@ from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import winning_seat
-from ringrift.train.games.match import merge_matches, play_match
+from ringrift.train.games.match import play_match
 from ringrift.train.games.player import SearchPlayer, baseline, match_budget
 from ringrift.train.search.search import Budget
 from tests.support.replacing import ObjectPatcher
@@ -68,12 +68,8 @@ def test_split_match_equals_full_match():
     player = searcher("hex8_2p")
     whole, _ = match("hex8_2p", player, random, openings=7)
     parts = [match("hex8_2p", player, random, openings=n, first=k)[0] for k, n in ((0, 3), (3, 4))]
-    assert merge_matches(parts) == whole
-    assert whole.truncate(3) == parts[0]
-    with pytest.raises(ValueError, match="opening 7, got 0"):
-        merge_matches([parts[0], parts[1], parts[0]])
-    with pytest.raises(ValueError, match="at least one part"):
-        merge_matches([])
+    assert parts[0].openings + parts[1].openings == whole.openings
+    assert parts[0].finals + parts[1].finals == whole.finals
 
 
 def random_against_random():

@@ -5,12 +5,12 @@ import pytest
 
 from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.heuristic import TURN_NAME
+from ringrift.train.stats.fixed_length import run_test
 from ringrift.train.stats.promotion import (
     HEURISTIC,
     RANDOM,
     PromotionCheck,
     PromotionSettings,
-    SequentialTest,
     Verdict,
     is_eligible_for_selfplay,
     is_significantly_worse,
@@ -141,27 +141,25 @@ def test_significantly_worse_requires_a_clear_loss():
     assert is_significantly_worse((14, 5, 1))
 
 
-def test_running_sequential_test_is_always_undecided():
-    test = SequentialTest()
-    running = promotion_verdict(2, EVEN, EVEN, match(4, 9, 7), test=test)
+def decide(random: Score, champion: Score) -> Verdict:
+    return promotion_verdict(2, random, EVEN, champion, result=run_test(champion.histogram))
+
+
+def test_running_test_is_always_undecided():
+    running = decide(EVEN, match(4, 9, 7))
     assert running.decision == "undecided"
     tested = find_check(running, "better than champion")
     assert tested.passed is None
-    assert tested.required == "log-likelihood ratio >= 2.90 within 1000 games"
+    assert tested.required == ">= 52.9% in 320 games, or a clear lead sooner"
     assert tested.actual.endswith("in 40 games, still running")
-    assert promotion_verdict(2, SWEEP, EVEN, None, test=test).decision == "undecided"
 
 
-def test_sequential_result_is_combined_with_other_checks():
-    test = SequentialTest(maximum_games=80)
-    assert promotion_verdict(2, SWEEP, EVEN, SWEEP, test=test).decision == "promoted"
-    assert promotion_verdict(2, EVEN, EVEN, SWEEP, test=test).decision == "rejected"
-    assert promotion_verdict(2, SWEEP, EVEN, LOST, test=test).decision == "rejected"
-    exhausted = promotion_verdict(2, SWEEP, EVEN, match(5, 24, 11), test=test)
-    assert exhausted.decision == "rejected"
-    assert "game limit reached" in find_check(exhausted, "better than champion").actual
-    uniform = promotion_verdict(2, SWEEP, EVEN, match(0, 2, 18, games=30), test=test)
-    assert uniform.decision == "undecided"
+def test_result_of_the_test_is_combined_with_other_checks():
+    assert decide(SWEEP, SWEEP).decision == "promoted"
+    assert decide(EVEN, SWEEP).decision == "rejected"
+    assert decide(SWEEP, LOST).decision == "rejected"
+    assert decide(SWEEP, match(40, 80, 40)).decision == "rejected"
+    assert decide(SWEEP, match(0, 2, 18, games=30)).decision == "undecided"
 
 
 @pytest.mark.parametrize(

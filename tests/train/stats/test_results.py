@@ -187,11 +187,9 @@ def test_job_result_converts_to_raw_match():
         first_opening=40,
         openings=("0" * 16, "1" * 16),
         finals=(("2" * 16, "3" * 16), ("4" * 16, "5" * 16)),
-        early=True,
-        verdict="accepted",
     )
     match = build_raw_match(
         done, MODEL, ANCHOR, {search_hash(SEARCH): SEARCH}, seed="s", judge=None, commit="c"
     )
-    assert (match.blocks, match.first_opening, match.early) == ((1, 2), 40, True)
+    assert (match.blocks, match.first_opening, match.early) == ((1, 2), 40, False)
     assert match.score.distinct_games == 4

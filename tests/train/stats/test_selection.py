@@ -6,7 +6,7 @@ import pytest
 
 from ringrift.train.stats.promotion import expected_win_rate
 from ringrift.train.stats.rating import Match, fit_ratings
-from ringrift.train.stats.selection import estimate_ratings
+from ringrift.train.stats.selection import estimate_ratings, scale_lead
 
 ANCHOR = "heuristic-2"
 
@@ -84,3 +84,11 @@ def test_long_run_of_decisive_promotions_converges(win_rate: float, generations:
         ratings = [rated[f"m{generation}"].elo for generation in range(generations)]
         assert ratings == sorted(ratings)
         assert ratings[-1] - ratings[0] < 1_500 * generations
+
+
+@pytest.mark.parametrize("opponents", [1, 3])
+def test_scaled_lead_is_that_multiple_in_elo(opponents: int):
+    def build(elo: float) -> Match:
+        return Match("a", "b", opponents, 100 * expected_win_rate(elo, opponents + 1), 100)
+
+    assert scale_lead(build(100), 0.8).wins_a == pytest.approx(build(80).wins_a)

@@ -23,7 +23,7 @@ RECENT_TESTS: Final = 5
 MIN_REGRESSIONS: Final = 3
 """They need not be consecutive, because the first model after a revert is close to the champion."""
 MIN_MEAN_DROP_ELO: Final = 50.0
-"""A sequential test stops when it goes badly, so even equal candidates seem to trail a little."""
+"""A test stops when it goes badly, so even equal candidates seem to trail a little."""
 
 
 def detect(scan: Scan) -> Iterator[ProblemView]:

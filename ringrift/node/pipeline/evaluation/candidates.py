@@ -1,7 +1,7 @@
 """Take each candidate from its publication to a verdict.
 
     published ──> tested ──> promoted or rejected
-        └───────────┴──────> undecided: superseded, or its test could not finish
+        └───────────┴──────> undecided: superseded before its test, or the test could not be played
 
 Each title has one test at a time, and `challenges` orders its candidates. The evidence comes from a
 panel (`panels`) or from ordinary matches (`uncertified`).
@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.evaluation.budget import CLOSE_TEST_GAMES, is_likely_winner
+from ringrift.node.pipeline.evaluation.budget import may_start_test
 from ringrift.node.pipeline.evaluation.challenges import (
     find_challenge,
     has_conflicting_games,
@@ -50,10 +50,6 @@ NAME = "evaluation"
 
 class EvidenceSource(Protocol):
     """The source of the results that decide one candidate's promotion."""
-
-    def count_undecided_games(self) -> int:
-        """Return the games of the test against the champion, or 0 unless it needs more."""
-        ...
 
     def plan(self) -> list[Command]:
         """Return the commands that obtain the next results."""
@@ -154,34 +150,23 @@ class Candidates:
                 yield next(iter(challengers), None), skipped
 
     def _rank(self, challenge: Challenge) -> tuple[bool, ...]:
-        """Rank a running test first, and then the tests that need not wait."""
+        """Rank a running test first, then a queued one, and then those that a node can play."""
         if is_running(self._state, challenge):
             return ()
-        return (
-            not any(item.live for item, _ in list_promotion_matches(self._state, challenge.model)),
-            not self._has_evaluator(challenge),
-            not is_likely_winner(self._state, challenge, self._evaluators.ratings),
-        )
+        return not self._is_queued(challenge), not self._has_evaluator(challenge)
+
+    def _is_queued(self, challenge: Challenge) -> bool:
+        return any(item.live for item, _ in list_promotion_matches(self._state, challenge.model))
 
     def _check_superseded(self, current: Challenge, *waiting: Challenge) -> str | None:
-        """Return why a test ends without a result, or None if it continues."""
-        state = self._state
-        ratings = self._evaluators.ratings
+        """Return why a test that no node can play ends undecided, or None if it continues."""
         newer = [it for it in waiting if it.model.generation > current.model.generation]
-        if not (newer or current.decides_trial) or not is_running(state, current):
+        if not newer or not is_running(self._state, current) or self._has_evaluator(current):
             return None
-        reason = "dropped"
-        if not current.decides_trial:
-            reason = f"superseded by generation {newer[-1].model.generation}"
-        if not self._has_evaluator(current) and any(map(self._has_evaluator, newer)):
-            return f"{reason}, because no node can play its matches"
-        games = self._choose_source(current).count_undecided_games()
-        if not games or is_likely_winner(state, current, ratings):
+        if not any(map(self._has_evaluator, newer)):
             return None
-        is_overtaken = any(is_likely_winner(state, it, ratings) for it in newer)
-        if games >= CLOSE_TEST_GAMES or (is_overtaken and not current.decides_trial):
-            return f"{reason} after {games} games"
-        return None
+        generation = newer[-1].model.generation
+        return f"superseded by generation {generation}, because no node can play its matches"
 
     def _has_evaluator(self, challenge: Challenge) -> bool:
         return bool(self._evaluators.list_available(challenge.model))
@@ -189,6 +174,10 @@ class Candidates:
     def _plan(self, challenge: Challenge | None, kind: type[EvidenceSource]) -> list[Command]:
         """Advance a test if its source is of this kind, and record its title as it starts."""
         if challenge is None or not isinstance(source := self._choose_source(challenge), kind):
+            return []
+        has_started = is_running(self._state, challenge) or self._is_queued(challenge)
+        pipeline = self._evaluators.settings.pipeline
+        if not has_started and not may_start_test(self._state, challenge, pipeline, self._now_ms):
             return []
         model, title, holder = challenge
         commands = source.plan()
@@ -201,11 +190,12 @@ class Candidates:
         return [start, *commands]
 
     def _choose_source(self, challenge: Challenge) -> EvidenceSource:
-        if self._needs_panel(challenge.model):
+        if self._needs_panel(challenge):
             return PanelSource(self._evaluators, challenge, self._timers, self._rng, self._now_ms)
         return UncertifiedSource(self._evaluators, challenge)
 
-    def _needs_panel(self, model: Model) -> bool:
+    def _needs_panel(self, challenge: Challenge) -> bool:
+        model = challenge.model
         state = self._state
         mode = self._evaluators.settings.promotion.consensus
         if mode == "required" or state.panels.find_open(model.sha256) is not None:
@@ -214,7 +204,7 @@ class Candidates:
         is_uncertified = (
             model.sha256 in state.panels.rows
             or model.sha256 in state.tallies.rows
-            or any(item.live for item, _ in list_promotion_matches(state, model))
+            or self._is_queued(challenge)
         )
         if mode == "off" or is_uncertified:
             return False

@@ -17,8 +17,8 @@ from ringrift.node.pipeline.cluster.tracks import (
 )
 from ringrift.node.pipeline.evaluation.matches import (
     Challenge,
-    choose_equal_time,
     list_promotion_matches,
+    needs_equal_time,
 )
 from ringrift.node.pipeline.models.growth import is_unfinished
 from ringrift.node.pipeline.models.titles import find_holder, find_reference
@@ -91,7 +91,7 @@ def wins_championship(state: ClusterState, challenge: Challenge) -> bool:
     champion = find_holder(state, challenge.model.config, CHAMPION)
     if challenge.title == CHAMPION or champion is None:
         return True
-    is_handicapped = is_gpu_model(state, champion) and choose_equal_time(state, challenge)
+    is_handicapped = is_gpu_model(state, champion) and needs_equal_time(state, challenge)
     return champion.sha256 == challenge.holder and not is_handicapped
 
 

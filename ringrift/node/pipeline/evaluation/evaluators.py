@@ -3,14 +3,13 @@
 import hashlib
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from dataclasses import replace as replace_fields
 from typing import Final
 
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.costs import size_match
-from ringrift.node.pipeline.evaluation.budget import Ratings
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
@@ -25,7 +24,6 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.panels import MIN_PANEL_SIZE
-from ringrift.wire.views import RatingView
 
 RECENT_S: Final = 600.0
 """How long an absent evaluator is awaited before a single node's results are trusted.
@@ -46,7 +44,6 @@ class Evaluators:
         settings: The effective settings.
         unreachable: The nodes that gossip considers dead.
         blocked: The nodes that decline evaluation work, for example because their disk is full.
-        ratings: The latest ratings, by model hash.
         retried: The failing nodes that are due another attempt.
         recent: The nodes that have been healthy within `RECENT_S`.
     """
@@ -55,7 +52,6 @@ class Evaluators:
     settings: Settings
     unreachable: AbstractSet[str] = frozenset()
     blocked: AbstractSet[str] = frozenset()
-    ratings: Ratings = field(default_factory=dict[str, RatingView])
     retried: AbstractSet[str] = frozenset()
     recent: AbstractSet[str] = frozenset()
 

@@ -16,7 +16,6 @@ from ringrift.base.config_names import count_players
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation import matches
-from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.evaluation.panel_timers import (
     PanelTimers,
@@ -28,15 +27,14 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import may_take_seat
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.panels import OpenStage, Panel
+from ringrift.node.state.work import EqualTime
 from ringrift.train.stats.panel.audits import Finding, list_findings
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
-from ringrift.train.stats.panel.verdict import (
-    assess_evidence,
-    find_next_opponent,
-)
+from ringrift.train.stats.panel.verdict import assess_evidence
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.wire.job import INDEXED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
+from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
+from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,
     MIN_PANEL_SIZE,
@@ -88,16 +86,8 @@ class PanelSource:
         self._champion = challenge.holder
         self._is_required = self._settings.promotion.consensus == "required"
         self._can_refill = self._state.features.panel_refills
-        self._test = matches.choose_test(self._state)
-
-    def count_undecided_games(self) -> int:
-        panel = self._panel
-        if panel is None or self._champion is None:
-            return 0
-        evidence = self._evidence
-        if find_next_opponent(evidence, self._test) != self._champion:
-            return 0
-        return panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
+        # Only the panels that opened before the upgrade to format 19 use a sequential test.
+        self._test = SMALL_GAIN_TEST if self._state.features.small_gains else LARGE_GAIN_TEST
 
     def plan(self) -> list[c.Command]:
         panel = self._panel
@@ -145,10 +135,6 @@ class PanelSource:
         panels = 0 if previous is None else previous.terms.attempt
         return panels + int(self._champion in self.model.matches)
 
-    def _may_start_match(self) -> bool:
-        ratings = self._evaluators.ratings
-        return may_start_match(self._state, self._challenge, self._settings.pipeline, ratings)
-
     def _open(self) -> list[c.Command]:
         state = self._state
         model = self.model
@@ -158,13 +144,7 @@ class PanelSource:
             return []
         if len(self._evaluators.list_seatable(model)) < MIN_PANEL_SIZE:
             return []
-        if not self._may_start_match():
-            return []
-        seed = f"{self._rng.getrandbits(128):032x}"
-        if state.features.undecided_openings:
-            seed = UNDECIDED_SEED_PREFIX + seed[len(UNDECIDED_SEED_PREFIX) :]
-        elif state.features.indexed_openings:
-            seed = INDEXED_SEED_PREFIX + seed[len(INDEXED_SEED_PREFIX) :]
+        seed = self._draw_seed()
         nodes = self._evaluators.list_seatable(model, seed)
         # Slow and then failing nodes rank last, and are seated only to reach the minimum size.
         slow = find_slow_evaluators(state, self._now_ms)
@@ -174,12 +154,7 @@ class PanelSource:
         size = max(MIN_PANEL_SIZE, min(promotion.panel_size, reliable))
         champion = state.models.rows.get(self._champion or "")
         baseline = None if champion is None else champion.matches.get(HEURISTIC)
-        # Open panels have used their part of the error budget, but have recorded no match yet.
-        running = (it.terms for it in state.panels.iter_open() if it.terms.config == model.config)
-        restarts = int(self._champion in model.matches)
-        restarts += sum(terms.champion == self._champion for terms in running)
-        baseline_simulations = matches.choose_match_simulations(state, model.config, pipeline)
-        test_simulations = matches.choose_test_simulations(state, model.config, pipeline)
+        simulations = matches.choose_match_simulations(state, model.config, pipeline)
         terms = Terms(
             config=model.config,
             candidate=model.sha256,
@@ -189,19 +164,29 @@ class PanelSource:
                 PanelMember(node=row.id, key=row.panel_key) for row in nodes[:size] if row.panel_key
             ),
             attempt=self._count_attempts() + 1,
-            error=matches.build_title_test(state, self._challenge, restarts).error,
-            simulations=baseline_simulations if champion is None else test_simulations,
+            simulations=simulations,
             openings=pipeline.evaluation_openings,
             champion_baseline=None if baseline is None else baseline.histogram,
             minimum_games=promotion.minimum_games,
             minimum_openings=promotion.minimum_openings,
             distinct_share=promotion.distinct_share,
         )
-        if timed := matches.choose_equal_time(state, self._challenge):
-            terms = replace(terms, simulations=timed.candidate, champion_simulations=timed.opponent)
-        if terms.simulations == baseline_simulations:
+        timed = matches.choose_test_simulations(state, self._challenge, pipeline)
+        if not isinstance(timed, EqualTime):
             return [c.OpenPanel(terms=terms)]
-        return [c.OpenPanel(terms=terms, baseline_simulations=baseline_simulations)]
+        terms = replace(terms, simulations=timed.candidate, champion_simulations=timed.opponent)
+        return [c.OpenPanel(terms=terms, baseline_simulations=simulations)]
+
+    def _draw_seed(self) -> str:
+        """Return a seed whose prefix names the newest test and openings that all members know."""
+        features = self._state.features
+        prefixes = (
+            (SERVED_SEED_PREFIX, features.served_tests),
+            (UNDECIDED_SEED_PREFIX, features.undecided_openings),
+            (INDEXED_SEED_PREFIX, features.indexed_openings),
+        )
+        prefix = next((prefix for prefix, is_known in prefixes if is_known), "")
+        return prefix + f"{self._rng.getrandbits(128):032x}"[len(prefix) :]
 
     def _start_next_step(self, panel: Panel) -> list[c.Command]:
         """Refill the seats, then start the next stage or the vote."""
@@ -235,10 +220,6 @@ class PanelSource:
         failing = [it for it in vacant if self._evaluators.is_failing(terms.members[it].node)]
         if not self._is_required and len(terms.members) - len(failing) < panel.quorum:
             return self._abandon(panel, "too few members deliver results", failing)
-        opponent = find_next_opponent(evidence, self._test)
-        is_budgeted = bool(panel.stages) and opponent == (terms.champion or "")
-        if is_budgeted and not self._may_start_match():
-            return []
         number = len(panel.stages)
         return [
             c.StartStage(candidate=terms.candidate, number=number, kind=plan.kind, tasks=plan.tasks)

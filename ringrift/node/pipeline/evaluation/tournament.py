@@ -6,7 +6,7 @@ stop when no available pairing would noticeably improve a rating.
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Literal, NamedTuple
 
@@ -16,7 +16,7 @@ from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.costs import place_matches
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
-from ringrift.node.pipeline.evaluation.budget import Ratings, can_afford_rating_match
+from ringrift.node.pipeline.evaluation.budget import can_afford_rating_match
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
@@ -56,6 +56,8 @@ _REFERENCE_GAMES = 40
 """Pairings are compared by how much a match of this length would reduce the variance."""
 _UNRATED_VARIANCE = 400.0**2
 """Larger than the variance of any rated model, so unrated models play first."""
+
+Ratings = Mapping[str, RatingView]
 
 
 class Pairing(NamedTuple):

@@ -4,10 +4,9 @@
                            copy               test                 copy             test
 
 A trial copies the CPU champion into the next size, and trains it as the growth track on the same
-games. Only its last model is tested, because a game at equal time costs thirty ordinary ones. That
-test is outside the evaluation budget, which it would use up for most of the next doubling. A
-winner belongs to the main track, which continues from it. After a loss, the next trial starts from
-a new copy.
+games. Only its last model is tested, because the earlier ones are slower without having learned
+much. A winner belongs to the main track, which continues from it. After a loss, the next trial
+starts from a new copy.
 
 The schedule depends only on game counts, so it needs no state of its own.
 """
@@ -62,12 +61,6 @@ def find_trial(state: ClusterState, config: str, settings: PipelineSettings) -> 
 def is_due(state: ClusterState, config: str, trial: Trial | None) -> bool:
     """Return whether a trial should be training now."""
     return trial is not None and state.configs.rows[config].games_fitted >= trial.start
-
-
-def is_from_trial(state: ClusterState, sha256: str | None) -> bool:
-    """Return whether a model was trained by a trial."""
-    model = state.models.rows.get(sha256 or "")
-    return model is not None and model.track == GROWTH_TRACK
 
 
 def is_unfinished(state: ClusterState, model: Model) -> bool:

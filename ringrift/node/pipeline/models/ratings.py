@@ -32,13 +32,14 @@ from ringrift.node.state.work import (
     RATING_PREFIX,
     EqualTimeOutcome,
     EvaluationOutcome,
+    ServedOutcome,
     TrainingOutcome,
 )
 from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import Match, RatingFit
 from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
-from ringrift.train.stats.selection import estimate_jointly
+from ringrift.train.stats.selection import estimate_jointly, scale_lead
 from ringrift.wire.views import (
     EvaluatorView,
     MatchView,
@@ -53,6 +54,8 @@ from ringrift.wire.views import (
 ANCHOR = HEURISTIC
 ANCHOR_ELO = HEURISTIC_ELO
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
+SERVED_STRETCH = 1.25
+"""How much larger a lead is in a test, from even openings, than in a rating match."""
 MATCH_CACHE_SIZE = 20_000
 """Number of cached match summaries. Matches are immutable, and each model has a few."""
 
@@ -278,7 +281,8 @@ def _to_rated_match(player: str, opponent: str, outcome: EvaluationOutcome) -> M
     is_timed = isinstance(outcome, EqualTimeOutcome)
     if opponent == player or is_timed or check_diversity(_to_score(outcome)) is not None:
         return None
-    return Match.from_histogram(player, opponent, outcome.histogram, early=outcome.early)
+    match = Match.from_histogram(player, opponent, outcome.histogram, early=outcome.early)
+    return scale_lead(match, 1 / SERVED_STRETCH) if isinstance(outcome, ServedOutcome) else match
 
 
 def _to_score(outcome: EvaluationOutcome) -> Score:

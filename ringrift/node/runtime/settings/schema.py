@@ -427,9 +427,9 @@ class PipelineSettings(Section, frozen=True):
     evaluation_simulations: Annotated[
         Budget,
         Meta(
-            description="simulations per move in evaluation matches; tests against the champion, "
-            "and all matches on square19 and hexagonal, use a quarter of this, but not fewer than "
-            "8 (or the setting, if lower); equal-time tests between architectures ignore it"
+            description="simulations per move in matches, and their average in promotion tests; "
+            "square19 and hexagonal use a quarter of this, but not fewer than 8 (or the setting, "
+            "if lower)"
         ),
     ] = 32
     rating_precision: Annotated[
@@ -444,9 +444,8 @@ class PipelineSettings(Section, frozen=True):
     evaluation_share: Annotated[
         Share,
         Meta(
-            description="maximum fraction of a configuration's compute time spent on promotion "
-            "tests; it is four times as large until the cluster promotes a model of its own, and "
-            "a candidate with a clear lead does not wait; rating matches may add three quarters"
+            description="fraction of a configuration's compute time by which promotion tests are "
+            "spaced; a title's next test waits at most 30 minutes, and rating matches may add half"
         ),
     ] = 0.07
     priorities: Annotated[

@@ -4,13 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import format_duration
-from ringrift.node.pipeline.evaluation.matches import choose_test_simulations
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
-from ringrift.node.sim.pipeline.fleet import WORKER_SLOTS, Fleet
+from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.sim.pipeline.plan import CONFIG
-from ringrift.node.sim.pipeline.worker import MAX_SLOWDOWN
 from ringrift.node.state.formats import NEWEST
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import ProblemView
@@ -58,7 +56,7 @@ class ProgressChecker:
         is_expected = self._expects_promotions()
         if is_expected:
             cluster.counts.longest_wait_s = max(cluster.counts.longest_wait_s, waited_s)
-        if waited_s < PROMOTION_TIMEOUT_S + self._estimate_other_tests_s():
+        if waited_s < PROMOTION_TIMEOUT_S:
             return
         text = f"clearly stronger candidates have waited for {format_duration(waited_s)}"
         if is_expected:
@@ -88,26 +86,6 @@ class ProgressChecker:
         if len(published_ms) < MIN_STRONGER_CANDIDATES:
             return 0.0
         return (log.now_ms - published_ms[0]) / 1000
-
-    def _estimate_other_tests_s(self) -> float:
-        """Return the time that the evaluation budget needed for the champion's other challengers.
-
-        The test of a nearly equal candidate can take thousands of games, and delays the next test.
-        """
-        cluster = self._cluster
-        plan = cluster.plan
-        threshold = self._jobs.get_champion_elo(CONFIG) + CLEARLY_STRONGER_ELO
-        games = sum(
-            sum(match.histogram) * (len(match.histogram) - 1)
-            for model in cluster.state.models.for_config(CONFIG)
-            if (match := model.matches.get(self._champion or "")) is not None
-            and self._jobs.get_elo(model.sha256) < threshold
-        )
-        pipeline = cluster.settings.pipeline
-        simulations = choose_test_simulations(cluster.state, CONFIG, pipeline)
-        mean_game_s = self._jobs.estimate_game_s(simulations) * (1 + MAX_SLOWDOWN) / 2
-        slots = plan.workers * WORKER_SLOTS * pipeline.evaluation_share
-        return games * mean_game_s / slots
 
     def _count_reliable_workers(self) -> int:
         return self._cluster.plan.workers - (self._fleet.faulty is not None)

@@ -10,9 +10,7 @@ from ringrift.node.state.features import Features
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
-from ringrift.wire.job import EvaluationDone, EvaluationJob
-
-SHA256_DIGITS = 64
+from ringrift.wire.job import SERVED_SEED_PREFIX, EvaluationDone, EvaluationJob
 
 
 class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDone]):
@@ -22,10 +20,11 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
     resumable = True
 
     def list_inputs(self, work: EvaluationWork) -> Sequence[str | None]:
-        return [work.candidate, work.opponent if _is_model(work.opponent) else None]
+        return [work.candidate, work.opponent if work.has_model_opponent else None]
 
     def build_job(self, work: EvaluationWork, context: BuildContext) -> EvaluationJob:
-        opponent_model = context.resolve(work.opponent) if _is_model(work.opponent) else None
+        opponent_model = context.resolve(work.opponent) if work.has_model_opponent else None
+        is_served = work.is_title_test and _is_served(work, context.features)
         return EvaluationJob(
             config=context.config,
             run_id=context.run_id,
@@ -36,11 +35,11 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             opponent_simulations=work.budgets[1],
             threads=context.threads,
             # Rating matches use unfiltered openings, like the matches against the anchor.
-            judge=None if work.rating else opponent_model,
-            error=work.error,
+            judge=None if work.rating or is_served else opponent_model,
             seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
             undecided_openings=context.features.undecided_openings,
+            served=is_served,
         )
 
     def count_useful_gpus(self, job: EvaluationJob) -> int:
@@ -57,8 +56,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         seats = count_players(job.config)
         if result.opponent != opponent:
             raise JobError(f"match was played against {result.opponent}, expected {opponent}")
-        may_end_early = job.error is not None or context.features.resumable_matches
-        min_openings = 1 if may_end_early else job.openings
+        min_openings = 1 if context.features.resumable_matches else job.openings
         if result.rotations != seats or not min_openings <= len(result.blocks) <= job.openings:
             raise JobError(
                 f"expected a match of {job.openings} openings and {seats} rotations, "
@@ -69,10 +67,11 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         return EvaluationOutcome.from_result(result)
 
 
+def _is_served(work: EvaluationWork, features: Features) -> bool:
+    """Return whether a test plays the served search. A panel keeps the search it opened with."""
+    return work.task.seed.startswith(SERVED_SEED_PREFIX) if work.task else features.served_tests
+
+
 def _get_opening_seed(work: EvaluationWork) -> str:
     """Return the seed that all parts of a match share. Each rating match has its own seed."""
     return f"rating-{work.candidate[:28]}-{work.opponent[:28]}" if work.rating else work.candidate
-
-
-def _is_model(opponent: str) -> bool:
-    return len(opponent) == SHA256_DIGITS

@@ -22,7 +22,7 @@ from ringrift.train.stats.panel.evidence import (
     list_counted,
 )
 from ringrift.train.stats.panel.verdict import compute_win_rate, pool_match
-from ringrift.train.stats.promotion import SequentialTest, compute_evidence_per_win
+from ringrift.train.stats.sequential import SequentialTest, compute_evidence_per_win
 from ringrift.wire.panels import MAX_TASK_GAMES, Evidence, Stage, Task, Terms
 
 MIN_AUDIT_RATE, MAX_AUDIT_RATE = 0.25, 0.6
@@ -97,7 +97,8 @@ def _choose_audit_rate(evidence: Evidence, opponent: str) -> float:
 
     A false win multiplies the likelihood ratio by exp(step). If an honest member replays it with
     probability 1 - exp(-step), the ratio's expected value, and so the error bound, is unchanged.
-    The step is that of the largest alternative, which also covers the smaller one.
+    The step is that of 50 Elo: the sequential test's largest alternative, and about the gap between
+    the fixed-length test's margin and the weaker models that it must keep out.
     """
     terms, match = evidence.terms, pool_match(evidence, opponent)
     rate = MIN_AUDIT_RATE

@@ -13,7 +13,7 @@ from ringrift.train.stats.promotion import DEFAULT_SETTINGS
 from ringrift.wire.panels import Terms
 
 MAX_ERROR: Final = 0.035
-"""The error budget of the first test against a champion. Later tests get less."""
+"""The highest error rate that a release has given a sequential test."""
 MINIMUMS: Final[dict[str, float]] = {
     "openings": 20,  # The lowest value of `pipeline.evaluation_openings`.
     "minimum_games": DEFAULT_SETTINGS.minimum_games,

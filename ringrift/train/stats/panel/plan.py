@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ringrift.train.stats.panel.audits import plan_audit, plan_investigation
-from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent
-from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SequentialTest
+from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent, run_served_test
+from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SequentialTest
 from ringrift.wire.panels import MAX_TASK_GAMES, Evidence, Stage, StageKind, Task
 
 MAX_MISSED_STAGES: Final = 2
@@ -52,7 +52,8 @@ def plan_stage(
         evidence: The summary of `stages`.
         stages: The agreed stages, in order.
         rng: Draws the games to replay. Members must not be able to predict it.
-        test: The test against the champion. Its error rate is replaced by that of the terms.
+        test: The sequential test against the champion, with the error rate of the terms. It is
+            ignored if the terms are `is_served`.
         min_openings: The size of the smallest task against the champion.
     """
     active, done = list_active_members(evidence, stages), {stage.kind for stage in stages}
@@ -83,7 +84,11 @@ def _plan_match(
     def count_openings(member: int) -> int:
         if opponent == terms.champion:
             first = max(min_openings, math.ceil(SequentialTest().first_look / len(active)))
-            return max(first, round(STAGE_GROWTH * max(assigned.values(), default=0)))
+            openings = max(first, round(STAGE_GROWTH * max(assigned.values(), default=0)))
+            if terms.is_served and not evidence.disputed:
+                left = run_served_test(evidence).openings_left
+                return min(openings, math.ceil(left / len(active)))
+            return openings
         share = terms.openings if evidence.disputed else math.ceil(terms.openings / len(active))
         return share - played.get(member, 0)
 

@@ -14,13 +14,14 @@ from ringrift.train.stats.panel.verdict import (
     find_next_opponent,
     run_champion_test,
 )
-from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SMALL_GAIN_TEST, SequentialTest, Verdict
+from ringrift.train.stats.promotion import Verdict
+from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST, SequentialTest
 from ringrift.wire.panels import MIN_PANEL_SIZE, Certificate, Evidence, Stage, Terms, Vote
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.votes import CertificateError, sign_vote, verify_votes
 
 ACCEPTED_TESTS: Final = (SMALL_GAIN_TEST, LARGE_GAIN_TEST)
-"""Evidence may pass either. The terms cannot name one, as released clients reject new fields."""
+"""Evidence may pass either sequential test, because its terms do not name one."""
 
 
 def propose_promotion(

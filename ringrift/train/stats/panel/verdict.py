@@ -1,10 +1,10 @@
 """Apply the promotion rules to a panel's evidence.
 
 While the evidence is undisputed, the members' results are pooled and tested like those of a single
-node, and an audit protects the test. After a dispute, the *robust test* replaces it, which is valid
-whatever the liars report. The two tests share the candidate's error budget.
+node, and an audit protects the test. After a dispute, a test that tolerates liars replaces it.
 
-The `test` arguments give the hypotheses and the length limit. The error rate comes from the terms.
+Terms that are not `is_served` use a sequential test. The `test` arguments give its hypotheses and
+length limit, and its pooled and robust forms share the error rate of the terms.
 """
 
 import math
@@ -14,15 +14,16 @@ from statistics import median
 from typing import Final
 
 from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.fixed_length import FixedLengthResult, run_test, run_trimmed_test
 from ringrift.train.stats.panel.evidence import count_assumed_liars, list_counted
-from ringrift.train.stats.promotion import (
-    HEURISTIC,
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM
+from ringrift.train.stats.scores import Score, sum_histograms
+from ringrift.train.stats.sequential import (
     LARGE_GAIN_TEST,
-    RANDOM,
     SequentialResult,
     SequentialTest,
+    mix_ratios,
 )
-from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import Evidence, MatchTotals, compute_quorum
 
 POOLED_ERROR_SHARE: Final = 0.8
@@ -63,8 +64,23 @@ def find_next_opponent(evidence: Evidence, test: SequentialTest = LARGE_GAIN_TES
 
 def run_champion_test(
     evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST
-) -> SequentialResult:
-    """Run the pooled or robust test on the games against the champion."""
+) -> rules.TestResult:
+    """Run the test that the terms specify on the games against the champion."""
+    if evidence.terms.is_served:
+        return run_served_test(evidence)
+    return _run_sequential_test(evidence, test)
+
+
+def run_served_test(evidence: Evidence) -> FixedLengthResult:
+    """Run the fixed-length test on all games, or after a dispute on the middle members' games."""
+    terms = evidence.terms
+    histograms = [totals.histogram for totals in list_counted(evidence, terms.champion)]
+    if not evidence.disputed:
+        return run_test(sum_histograms(histograms, terms.seats))
+    return run_trimmed_test(histograms, terms.seats, len(terms.members), count_assumed_liars(terms))
+
+
+def _run_sequential_test(evidence: Evidence, test: SequentialTest) -> SequentialResult:
     terms = evidence.terms
     match = pool_match(evidence, terms.champion) or Score((0,) * (terms.seats + 1))
     if evidence.disputed:
@@ -72,7 +88,7 @@ def run_champion_test(
         factor = max(MIN_ROBUST_LENGTH_FACTOR, count_assumed_liars(terms))
         accepts_at, limit = -math.log(test.error), factor * test.maximum_games
         bets = (_run_robust_test(evidence, elo) for elo in test.alternatives)
-        ratio = rules.mix_ratios(
+        ratio = mix_ratios(
             [support if support >= opposition else -opposition for support, opposition in bets]
         )
     else:

@@ -4,19 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
-from ringrift.node.pipeline.evaluation import candidates, evaluators, panels
+from ringrift.node.pipeline.evaluation import evaluators, panels
 from ringrift.node.state import commands as c
-from ringrift.node.state.apply_panels import spend_tests
 from ringrift.node.state.formats import NEWEST, PANELS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import EqualTimeOutcome
-from ringrift.train.stats.promotion import error_budget
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import (
     CONFIG,
     make_abilities,
-    match,
     sha,
     training,
     training_outcome,
@@ -96,7 +93,7 @@ def test_crashing_member_is_replaced_and_the_promotion_is_certified(mode: str) -
 
 
 @pytest.mark.parametrize("mode", ["auto", "required"])
-def test_refilled_panel_keeps_its_stages_and_its_error_budget(mode: str) -> None:
+def test_refilled_panel_keeps_its_stages(mode: str) -> None:
     cluster, model = start(6, 0.62, consensus=mode, panel_size=4)
     cluster.play_stage(model)
     cluster.lead()
@@ -107,7 +104,6 @@ def test_refilled_panel_keeps_its_stages_and_its_error_budget(mode: str) -> None
     cluster.lead()
     after = cluster.state.panels.rows[model]
     assert (after.stages, after.current.tasks) == (before.stages, before.current.tasks)
-    assert after.terms.error == before.terms.error
     assert [member.predecessors for member in after.terms.members[:2]] == [(it,) for it in gone]
     verify_certificate(cluster.run(model).certificate)
 
@@ -150,7 +146,7 @@ def test_revoking_a_former_member_discards_its_seat() -> None:
     assert cluster.state.panels.rows[model].excluded == (0,)
 
 
-def test_fallback_keeps_the_agreed_games_and_spends_error_budget() -> None:
+def test_fallback_keeps_the_agreed_games() -> None:
     cluster, model = start(3, 0.62)
     cluster.play_stage(model)
     cluster.lead()
@@ -165,16 +161,6 @@ def test_fallback_keeps_the_agreed_games_and_spends_error_budget() -> None:
     verdict = cluster.run(model)
     assert (verdict.decision, verdict.certificate, verdict.nodes) == ("promoted", None, 3)
     assert not cluster.state.tallies.rows
-
-
-def test_fallback_counts_as_another_test_against_the_champion() -> None:
-    cluster, model = start(3, 0.3)
-    cluster.unreachable.add("n2")
-    assert cluster.run(model).decision == "rejected"
-    cluster.unreachable.clear()
-    following = cluster.publish(STRONG)
-    cluster.lead()
-    assert cluster.state.panels.rows[following].terms.error == error_budget(3)
 
 
 @pytest.mark.extended
@@ -322,24 +308,6 @@ def test_only_gpu_node_promotes_if_the_cpus_are_too_slow() -> None:
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
 
-def test_weak_uncertified_test_is_superseded_while_chunks_run(monkeypatch) -> None:
-    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
-    cluster, model = start(2, 0.45)
-    for node in cluster.keys:
-        claimed = cluster.ledger.claim(node=node)
-        cluster.do(
-            c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(3, 5, 2))
-        )
-    cluster.lead()
-    cluster.ledger.claim(node="n1")
-    newer = cluster.publish(STRONG)
-    cluster.lead()
-    assert cluster.state.models.rows[model].verdict.decision == "undecided"
-    assert {item.payload.candidate for item in cluster.state.work.live(CONFIG, "evaluation")} == {
-        newer
-    }
-
-
 def separate_titles(cluster: PanelCluster) -> str:
     """Make a GPU model the champion, and return the CPU champion."""
     small = cluster.crown()
@@ -370,17 +338,6 @@ def test_cpu_title_needs_the_certificate_of_its_panel() -> None:
     assert cluster.ledger.do(change).code == "certificate_invalid"
 
 
-def test_each_title_has_its_own_error_budget() -> None:
-    cluster = PanelCluster(3)
-    holders = [separate_titles(cluster), cluster.state.configs.rows[CONFIG].champion]
-    for holder in (*holders, holders[0]):
-        spend_tests(cluster.state._tables, CONFIG, holder, 1)
-    assert [cluster.state.panels.count_spent_tests(CONFIG, it) for it in holders] == [2, 1]
-    model = cluster.publish(STRONG)
-    cluster.lead()
-    assert cluster.state.panels.rows[model].terms.error == error_budget(3)
-
-
 def test_panel_promotes_a_cpu_champion_with_its_certificate() -> None:
     cluster = PanelCluster(3)
     separate_titles(cluster)
@@ -400,11 +357,11 @@ def test_panel_certifies_a_match_at_equal_time() -> None:
     model = cluster.ledger.publish(101, architecture=TRUNKS["scout64"])
     cluster.strengths |= {holder: 0.5, model: STRONG}
     terms = cluster.run(model).certificate.evidence.terms
-    assert (terms.simulations, terms.champion_simulations) == (91, 256)
+    assert (terms.simulations, terms.champion_simulations) == (11, 32)
     state = reload(cluster.state)
     works = (item.payload for item in state.work.matching(CONFIG, "evaluation"))
     assert {it.opponent: it.budgets for it in works} == {
-        holder: (91, 256),
+        holder: (11, 32),
         "heuristic-2": (32, 32),
     }
     matches = state.models.rows[model].matches

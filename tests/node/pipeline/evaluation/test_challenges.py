@@ -1,23 +1,17 @@
-"""Which candidate is tested next, for which title, and when a test yields to a newer one."""
+"""Which candidate is tested next, for which title, and when."""
 
-import math
-import random
-from collections import Counter
+from statistics import fmean
 
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation import candidates
-from ringrift.node.pipeline.evaluation.budget import CLOSE_TEST_GAMES
-from ringrift.node.pipeline.evaluation.challenges import find_challenge
-from ringrift.node.pipeline.evaluation.matches import build_title_test
+from benchmarks.experiments.promotion import simulate_run
+from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Refused
-from ringrift.node.state.work import EqualTime, EvaluationWork
-from ringrift.train.stats.promotion import error_budget, expected_win_rate
-from ringrift.wire.views import RatingView
+from ringrift.node.state.work import EqualTime
 from tests.support.node.pipeline.evaluation import (
     decide_promotions,
     plan_matches,
@@ -46,13 +40,6 @@ def apply_all(ledger, commands):
 
 def list_tested(ledger, settings=AMPLE, **options):
     return [it.payload.candidate for it in plan_matches(ledger.state, settings, **options)]
-
-
-def play_closely(ledger, model, games):
-    """Record a lead of about 20 Elo, which decides no test within these games."""
-    openings = games // 2
-    lost, won = round(0.235 * openings), round(0.265 * openings)
-    ledger.record(model, CHAMPION, lost, openings - lost - won, won)
 
 
 def reject(ledger, model):
@@ -103,98 +90,35 @@ def test_record_of_a_test_is_retired_with_its_model(ledger):
     assert not ledger.state.models.title_tests
 
 
-@pytest.mark.parametrize(("games", "yields"), [(CLOSE_TEST_GAMES - 40, False), (300, True)])
-def test_close_test_yields_to_a_newer_model_after_a_bounded_number_of_games(ledger, games, yields):
+def test_started_test_neither_yields_nor_waits_for_the_budget(ledger):
     model = ledger.publish(6)
-    play_closely(ledger, model, games)
-    assert list_tested(ledger) == [model]
-    newer = ledger.publish(7, games=10**6)
-    assert list_tested(ledger) == [newer if yields else model]
-
-
-def test_clear_lead_is_not_superseded(ledger, monkeypatch):
-    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
-    model = ledger.publish(6)
-    ledger.record(model, CHAMPION, 3, 10, 7)
+    ledger.record(model, CHAMPION, 35, 70, 35)
     ledger.publish(7)
-    assert list_tested(ledger) == [model]
+    assert list_tested(ledger, SPENT) == [model]
 
 
-@pytest.mark.parametrize(("won", "yields"), [(170, False), (150, True)], ids=["+35", "+21"])
-def test_promising_candidate_keeps_its_test_as_long_as_it_needs(ledger, won, yields):
-    for number in range(10, 19):
-        ledger.record(ledger.publish(number), CHAMPION, *EVEN)
-        reject(ledger, sha(number))
-    model = ledger.publish(6)
-    ledger.record(model, CHAMPION, 120, 380 - won, won)
-    newer = ledger.publish(7)
-    assert list_tested(ledger) == [newer if yields else model]
-
-
-@pytest.mark.parametrize(("drawn", "waits"), [(55, True), (57, False)], ids=["298", "302"])
-def test_promising_lead_needs_no_budget_after_enough_games(ledger, drawn, waits):
-    model = ledger.publish(6)
-    ledger.record(model, CHAMPION, 39, drawn, 55)  # About 37 Elo.
-    assert list_tested(ledger, SPENT) == ([] if waits else [model])
-
-
-def test_error_budget_counts_the_newer_models_that_were_tested_first(ledger):
-    older, newer = ledger.publish(6), ledger.publish(7)
-    ledger.record(newer, CHAMPION, *EVEN)
-    challenge = find_challenge(ledger.state, ledger.state.models.rows[older])
-    assert build_title_test(ledger.state, challenge).error == error_budget(2)
-
-
-def test_imported_model_ends_a_close_test_and_is_never_skipped(ledger):
-    ledger.record(ledger.publish(6), CHAMPION, *EVEN)
+def test_imported_model_is_never_skipped(ledger):
     imported = import_model(ledger, 7)
     ledger.publish(8)
-    assert list_tested(ledger, SPENT) == [imported]
+    assert list_tested(ledger) == [imported]
 
 
-def rate_skipped_model(ledger, number, lead):
-    """Give a skipped model a rating match, and return ratings with a joint error of 50."""
-    model = ledger.publish(number)
-    reject(ledger, model)
-    item = ledger.add(EvaluationWork(model, "heuristic-2", 20, 32, None, 0, "automatic"))
-    ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=match(*EVEN)))
-    return {CHAMPION: RatingView(1000.0, 30.0, 40), model: RatingView(1000.0 + lead, 40.0, 40)}
-
-
-@pytest.mark.parametrize("has_close_test", [False, True])
-@pytest.mark.parametrize(("lead", "starts"), [(99, False), (100, True)])
-def test_clear_lead_in_the_ratings_starts_a_test_without_budget(
-    ledger, has_close_test, lead, starts
-):
+@pytest.mark.parametrize(("early_ms", "starts"), [(1, False), (0, True)])
+def test_budget_delays_the_next_test_only_for_a_limited_time(ledger, early_ms, starts):
     ledger.record(ledger.publish(6), CHAMPION, *EVEN)
-    if not has_close_test:
-        reject(ledger, sha(6))
-    ratings = rate_skipped_model(ledger, 7, lead)
-    newest = ledger.publish(8)
-    assert list_tested(ledger, SPENT, ratings=ratings) == [newest] * starts
-
-
-def test_lead_in_the_ratings_starts_only_one_test(ledger):
-    ratings = rate_skipped_model(ledger, 6, 300)
+    due_ms = ledger.entries[-1].at_ms + MAX_TEST_DELAY_MS
+    reject(ledger, sha(6))
     model = ledger.publish(7)
-    ledger.record(model, CHAMPION, *EVEN)
-    ratings[model] = ratings[sha(6)]
-    assert list_tested(ledger, SPENT, ratings=ratings) == []
-    reject(ledger, model)
-    ledger.publish(8)
-    assert list_tested(ledger, SPENT, ratings=ratings) == []
+    assert list_tested(ledger, SPENT, now_ms=due_ms - early_ms) == [model] * starts
 
 
-def test_lead_at_equal_simulations_starts_no_test_at_equal_time():
+def test_test_for_one_title_does_not_restart_the_delay_of_the_other():
     cluster = Cluster()
-    champion = cluster.row.champion
-    cluster.settings = replace(cluster.settings, network="scout64")
-    cluster.reject(cluster.train()[""], *EVEN)
-    rated = cluster.train()[""]
-    item = cluster.ledger.add(EvaluationWork(rated, "heuristic-2", 20, 32, None, 0, "automatic"))
-    cluster.do(c.CompleteWork(item=item, claim=cluster.ledger.claim().claim, outcome=match(*EVEN)))
-    ratings = {champion: RatingView(1000.0, 1.0, 40), rated: RatingView(1300.0, 1.0, 40)}
-    assert list_tested(cluster.ledger, SPENT, ratings=ratings) == []
+    cluster.train()
+    play_round(cluster, wins=False, node="n")
+    cluster.add_gpu()
+    models = cluster.train()
+    assert list_tested(cluster.ledger, SPENT) == [models["gpu"]]
 
 
 def test_tracks_take_turns_at_a_title_with_one_test_at_a_time():
@@ -255,7 +179,7 @@ def test_win_at_equal_time_does_not_replace_a_gpu_champion(fast_champion):
     models = cluster.train()
     reject(cluster.ledger, models["gpu"])
     played = [work for _ in range(3) for work in play_round(cluster, wins=True)]
-    assert [it.simulations for it in played if it.opponent == champion] == [EqualTime(256, 15)]
+    assert [it.simulations for it in played if it.opponent == champion] == [EqualTime(140, 8)]
     assert (cluster.row.champion, cluster.row.cpu_champion) == (champion, models[""])
     assert not cluster.state.models.with_verdict(CONFIG, None)
 
@@ -278,46 +202,7 @@ def test_test_that_no_node_can_play_yields_the_title():
     assert list_tested(cluster.ledger, unreachable=gone | {"n"}) == [small]
 
 
-def run_candidates(seed, elos, games_per_model):
-    """Publish models of the given true Elo while tests run, and return the champions' Elo."""
-    rng = random.Random(seed)
-    ledger = Ledger.bootstrap()
-    ledger.do(c.SetChampion(config=CONFIG, model=ledger.publish(5), reason="first", by="n"))
-    strengths = {CHAMPION: 0.0}
-    champions = []
-    settings = replace(AMPLE, evaluation_openings=100)
-    for number, elo in enumerate(elos, start=6):
-        strengths[ledger.publish(number)] = elo
-        games = 0
-        while games < games_per_model and ledger.state.models.with_verdict(CONFIG, None):
-            apply_all(ledger, schedule_evaluations(ledger.state, settings))
-            claimed = ledger.claim()
-            work = ledger.state.work.rows[claimed.items[0]].payload
-            rate = expected_win_rate(
-                strengths[work.candidate] - strengths.get(work.opponent, -400), 2
-            )
-            wins = Counter(sum(rng.random() < rate for _ in "ab") for _ in range(work.openings))
-            outcome = match(wins[0], wins[1], wins[2])
-            ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
-            apply_all(ledger, decide_promotions(ledger.state, PromotionSettings()))
-            games += 2 * work.openings
-        champions.append(strengths[ledger.state.configs.rows[CONFIG].champion])
-    return champions
-
-
 @pytest.mark.extended
-@pytest.mark.parametrize("seed", range(3))
-def test_run_that_gains_20_elo_per_doubling_keeps_promoting(seed):
-    """A newer model always waits, so every close test is cut short."""
-    elos = [20 * math.log2(1 + number / 4) for number in range(1, 253)]
-    champions = run_candidates(seed, elos, games_per_model=400)
-    assert max(elo - champion for elo, champion in zip(elos, champions, strict=True)) < 50
-    assert len(set(champions)) > 3
-
-
-@pytest.mark.slow
-def test_equal_candidates_stay_within_the_false_promotion_bound():
-    runs = 400
-    elos = [1e-9] * 30
-    promoted = sum(run_candidates(seed, elos, games_per_model=400)[-1] > 0 for seed in range(runs))
-    assert promoted <= 0.05 * runs
+def test_steady_small_gains_are_served():
+    """A slice of `benchmarks/experiments/promotion.py`."""
+    assert fmean(fmean(simulate_run("defects", 2, seed)) for seed in range(3)) > 25

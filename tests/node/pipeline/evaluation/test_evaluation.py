@@ -6,6 +6,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import measure_core_time
+from ringrift.node.pipeline.models.ratings import collect_matches
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -13,7 +14,7 @@ from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate, promotion_test
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected
 from tests.support.node.pipeline.evaluation import (
@@ -103,33 +104,16 @@ def ledger_with_challenger() -> Ledger:
 
 def test_champion_test_runs_in_chunks_until_it_ends() -> None:
     ledger = ledger_with_challenger()
-    for first in (0, 20, 40):
+    for first in (0, 20):
         assert queue_chunks(ledger) == [(first, 20)]
-        assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == (
-            [],
-            [],
-        )
+        assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == ([], [])
         play(ledger, 4, 10, 6)
-    assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (12, 30, 18)
-    assert queue_chunks(ledger) == [(60, 20)]
+    assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (8, 20, 12)
+    assert queue_chunks(ledger) == [(40, 20), (60, 20)]
     play(ledger, *WEAK)
     finish_test(ledger, sha(6), 0.3)
     assert verdicts(ledger) == ["promoted", "rejected"]
     assert queue_chunks(ledger) == []
-
-
-@pytest.mark.parametrize(
-    ("config", "limit"), [("hex8_2p", 500), ("hex8_3p", 332), ("hex8_4p", 248)]
-)
-@pytest.mark.parametrize("openings", [20, 25, 130, 1000])
-def test_match_chunks_end_at_sequential_test_analysis_points(
-    config: str, limit: int, openings: int
-) -> None:
-    test, seats, end = promotion_test(1), int(config[-2]), 0
-    while end < limit:
-        begin, end = end, test.chunk_end(end, openings, seats)
-        assert end - begin >= min(openings, limit) and (end == limit or end % 4 == 0)
-    assert end == max(limit, openings)
 
 
 def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
@@ -202,37 +186,26 @@ def finish_test(ledger: Ledger, model: str, win_rate: float) -> list[EvaluationW
     return played
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("state_format", "earlier_tests", "elo", "decision"),
-    [
-        (NEWEST, 0, 20, "promoted"),
-        (NEWEST, 299, 20, "promoted"),
-        (NEWEST, 0, 0, "rejected"),
-        pytest.param(14, 0, 20, "rejected", marks=pytest.mark.compatibility),
-    ],
-)
-def test_small_gain_is_promoted_even_after_hundreds_of_tests(
-    state_format: int, earlier_tests: int, elo: int, decision: str
-) -> None:
-    ledger = Ledger.bootstrap(state_format)
+@pytest.mark.parametrize(("elo", "decision"), [(25, "promoted"), (15, "rejected")])
+def test_close_test_ends_at_its_full_length_whatever_came_before(elo: int, decision: str) -> None:
+    ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
     win_promotion(ledger, champion)
-    for number in range(earlier_tests):
+    for number in range(10):
         model = ledger.publish(1_000 + number)
         ledger.record(model, champion, *EVEN)
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=Verdict("rejected", None, (), "")))
-    finish_test(ledger, ledger.publish(6), expected_win_rate(elo, 2))
+    played = finish_test(ledger, ledger.publish(6), expected_win_rate(elo, 2))
+    chunks = [(it.first_opening, it.openings) for it in played if it.opponent == champion]
+    assert chunks == [(first, 20) for first in range(0, 160, 20)]
     assert verdicts(ledger)[-1] == decision
 
 
-def test_long_test_uses_growing_chunks_and_fewer_simulations_than_the_baseline_match() -> None:
-    ledger = Ledger.bootstrap(NEWEST)
-    win_promotion(ledger, ledger.publish(5))
-    *chunks, baseline = finish_test(ledger, ledger.publish(6), expected_win_rate(20, 2))
-    assert {work.simulations for work in chunks} == {8}
-    assert (baseline.opponent, baseline.simulations, baseline.openings) == (HEURISTIC, 32, 20)
-    assert chunks[0].openings == 20 < chunks[-1].openings
+def test_ratings_count_a_lead_from_even_openings_as_smaller() -> None:
+    ledger = ledger_with_challenger()
+    ledger.record(sha(6), sha(5), 2, 8, 10)
+    (rated,) = collect_matches([ledger.state.models.rows[sha(6)]])
+    assert 26 < rated.wins_a < 27 and rated.games == 40
 
 
 def test_candidate_that_has_beaten_the_champion_does_not_wait_for_budget() -> None:
@@ -243,22 +216,6 @@ def test_candidate_that_has_beaten_the_champion_does_not_wait_for_budget() -> No
     ledger.record(model, champion, *STRONG)
     no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
     assert opponents(schedule_evaluations(ledger.state, no_budget)) == [(model, HEURISTIC)]
-
-
-def test_first_champion_gets_a_larger_share_of_the_time() -> None:
-    ledger = Ledger.bootstrap(NEWEST)
-    first = ledger.publish(5)
-    ledger.record(first, HEURISTIC, *WEAK)
-    ledger.record(first, RANDOM, *EVEN)
-    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
-    ledger.publish(6)
-    # Half of the time so far went to matches.
-    settings = msgspec.structs.replace(PIPELINE, evaluation_share=0.2)
-    assert schedule_evaluations(ledger.state, settings) != []
-    ledger.do(c.SetChampion(config=CONFIG, model=first, reason="first", by="n"))
-    assert schedule_evaluations(ledger.state, settings) != []  # Nothing has to be repaid.
-    ledger.record(sha(6), first, *EVEN)
-    assert schedule_evaluations(ledger.state, settings) == []
 
 
 def test_full_share_never_delays_a_match_although_only_matches_have_run() -> None:
@@ -306,7 +263,7 @@ def test_candidate_waits_while_evaluation_is_over_budget() -> None:
     assert schedule_evaluations(ledger.state, no_budget) == []
 
 
-@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3 / 4), (32, 1 / 3 / 4)])
+@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3), (32, 1 / 3)])
 def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
@@ -314,7 +271,7 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger.do(msgspec.structs.replace(join_command("n"), boot_record=make_boot(abilities=machine)))
     ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    # Two training jobs (on one slot each) and one discounted match, all equally long.
+    # Two training jobs (on one slot each) and one match, all equally long.
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
@@ -511,9 +468,7 @@ def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
     ("against_champion", "decision"),
     [(STRONG, "promoted"), ((1_000, 2_000, 1_000), "rejected"), ((54, 6, 0), "rejected")],
 )
-def test_candidate_must_be_significantly_better_than_the_champion(
-    against_champion: tuple[int, ...], decision: str
-) -> None:
+def test_candidate_must_lead_the_champion(against_champion: tuple[int, ...], decision: str) -> None:
     ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
     win_promotion(ledger, champion)

@@ -6,9 +6,7 @@ from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.pipeline.evaluation import candidates, panels
-from ringrift.node.pipeline.evaluation.budget import is_likely_winner
-from ringrift.node.pipeline.evaluation.challenges import find_challenge
+from ringrift.node.pipeline.evaluation import panels
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
@@ -17,11 +15,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
 from ringrift.present.certification import describe_basis
 from ringrift.train.stats.panel.promotion import assess_certificate
-from ringrift.train.stats.panel.verdict import assess_evidence
 from ringrift.train.stats.promotion import (
     HEURISTIC,
-    LARGE_GAIN_TEST,
-    error_budget,
     expected_win_rate,
 )
 from ringrift.wire.votes import sign_vote
@@ -79,17 +74,6 @@ def test_liar_changes_no_verdict_and_is_quarantined_after_two_audits() -> None:
     view = get_view(cluster, strong)
     counted = sum(member.games for member in view.panel.members if not member.excluded)
     assert next(it.games for it in view.matches if it.opponent == verdict.against) == counted
-
-
-@pytest.mark.parametrize(("strength", "is_likely"), [(0.48, False), (0.7, True)])
-def test_disputed_lead_is_that_of_the_median_member(strength: float, is_likely: bool) -> None:
-    cluster, model = start(strength=strength)
-    cluster.liars.add("n3")
-    while "audit" not in [stage.kind for stage in cluster.state.panels.rows[model].stages]:
-        cluster.play_stage(model)
-        cluster.lead()
-    challenge = find_challenge(cluster.state, cluster.state.models.rows[model])
-    assert is_likely_winner(cluster.state, challenge, {}) == is_likely
 
 
 def test_old_audit_failure_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,7 +188,7 @@ def test_stage_restarts_if_too_many_members_have_rebooted() -> None:
     assert not cluster.evaluate(model).evidence.disputed
 
 
-def test_required_panel_that_cannot_be_refilled_is_redrawn_with_a_stricter_test() -> None:
+def test_required_panel_that_cannot_be_refilled_is_redrawn() -> None:
     cluster, model = start(5, consensus="required")
     cluster.play_stage(model)
     first = cluster.state.panels.rows[model].terms
@@ -213,7 +197,6 @@ def test_required_panel_that_cannot_be_refilled_is_redrawn_with_a_stricter_test(
     cluster.now += panels.UNREACHABLE_TIMEOUT_S
     cluster.lead()
     second = cluster.state.panels.rows[model].terms
-    assert (first.error, second.error) == (error_budget(1), error_budget(2))
     assert cluster.unreachable.isdisjoint(member.node for member in second.members)
     assert second.seed != first.seed and not cluster.state.models.rows[model].matches
 
@@ -225,9 +208,6 @@ def test_candidate_is_left_undecided_after_three_stuck_panels() -> None:
         cluster.lead()
     assert cluster.state.models.rows[model].verdict.decision == "undecided"
     assert not cluster.state.work.live(CONFIG, "evaluation")
-    following = cluster.publish(STRONG)
-    cluster.lead()
-    assert cluster.state.panels.rows[following].terms.error == error_budget(4)
 
 
 def test_fork_quarantines_its_creator_until_it_is_released() -> None:
@@ -315,16 +295,11 @@ def test_manual_promotion_is_uncertified_and_ends_the_panel() -> None:
     assert describe_basis(get_view(cluster, model)).startswith("uncertified")
 
 
-@pytest.mark.parametrize(("strength", "is_kept"), [(0.7, True), (0.5, False)])
-def test_newer_candidate_supersedes_only_an_unpromising_one(
-    strength: float, is_kept: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(candidates, "CLOSE_TEST_GAMES", 40)
-    cluster, model = start(strength=strength)
+def test_newer_candidate_waits_for_the_verdict_of_a_close_test() -> None:
+    cluster, model = start(strength=0.5)
     cluster.play_stage(model)
     cluster.publish(STRONG)
-    cluster.lead()
-    assert (cluster.state.panels.find_open(model) is not None) == is_kept
+    assert cluster.evaluate(model).decision != "undecided"
 
 
 def test_open_panel_survives_a_snapshot() -> None:
@@ -341,13 +316,13 @@ def test_open_panel_survives_a_snapshot() -> None:
 
 
 @pytest.mark.extended
-def test_panel_certifies_a_small_gain_and_plays_the_baseline_with_more_simulations() -> None:
+def test_panel_certifies_a_small_gain() -> None:
     cluster = PanelCluster()
     champion = cluster.crown()
-    verdict = cluster.evaluate(cluster.publish(expected_win_rate(25, 2)))
+    verdict = cluster.evaluate(cluster.publish(expected_win_rate(45, 2)))
     assert verdict.decision == "promoted"
     verify_certificate(verdict.certificate)
-    assert assess_evidence(verdict.evidence, LARGE_GAIN_TEST).decision != "promoted"
+    assert "in 320 games, or a clear lead sooner" in verdict.reason
     assert assess_certificate(verdict.certificate).decision == "promoted"
     works = [item.payload for item in cluster.state.work.matching(CONFIG, "evaluation")]
-    assert {(it.opponent, it.simulations) for it in works} == {(champion, 8), (HEURISTIC, 32)}
+    assert {(it.opponent, it.simulations) for it in works} == {(champion, 32), (HEURISTIC, 32)}

@@ -15,7 +15,7 @@ from benchmarks.experiments.ratings import (
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.pipeline.evaluation import tournament
-from ringrift.node.pipeline.evaluation.budget import measure_core_time
+from ringrift.node.pipeline.evaluation.budget import RATING_FRACTION, measure_core_time
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -23,13 +23,13 @@ from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, Refused
-from ringrift.node.state.work import EvaluationWork, Needs
+from ringrift.node.state.work import Needs
 from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
-from ringrift.wire.job import EvaluationJob, GameStats, ShardQuality, Weights
+from ringrift.wire.job import EvaluationJob, Weights
 from ringrift.wire.views import ModelView
 from tests.support.node.pipeline.evaluation import (
     is_within_budget,
@@ -41,7 +41,6 @@ from tests.support.node.state.cluster import (
     Ledger,
     match,
     sha,
-    shard,
     training,
     win_promotion,
 )
@@ -120,18 +119,6 @@ def test_lost_attempts_earn_budget():
     assert measure_core_time(ledger.state, CONFIG).total_s == pytest.approx(2 * before_s, rel=0.05)
 
 
-@pytest.mark.parametrize(("opponent", "charged_s"), [(HEURISTIC, 25), (sha(11), 100)])
-def test_baseline_match_costs_a_quarter_of_a_test(opponent, charged_s):
-    ledger = ledger_with_champions()
-    candidate = ledger.publish(20)
-    before = measure_core_time(ledger.state, CONFIG)
-    ledger.add(EvaluationWork(candidate, opponent, 20, 8))
-    play(ledger, seconds=100)
-    after = measure_core_time(ledger.state, CONFIG)
-    share = (after.evaluation_s - before.evaluation_s) / (after.total_s - before.total_s)
-    assert 100 * share == pytest.approx(charged_s)
-
-
 def test_requested_matches_do_not_use_up_the_budget():
     ledger = ledger_with_champions(selfplay_s=2_000)
     candidate = ledger.state.models.rows[ledger.publish(20)]
@@ -143,30 +130,13 @@ def test_requested_matches_do_not_use_up_the_budget():
     assert is_within_budget(ledger.state, candidate, SETTINGS)
 
 
-@pytest.mark.parametrize(
-    ("histogram", "waited_s", "continues"),
-    [((2, 8, 10), 4_000, True), ((2, 8, 10), 60, True), ((5, 10, 5), 4_000, False)],
-)
-def test_only_a_clear_leader_exceeds_the_budget(histogram, waited_s, continues):
-    ledger = ledger_with_champions(selfplay_s=10)
-    candidate = ledger.publish(20)
-    ledger.add(EvaluationWork(candidate, sha(11), sum(histogram), 8))
-    claimed = ledger.claim()
-    ledger.clock_offset_ms += 1000 * waited_s
-    outcome = match(*histogram)
-    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
-    ledger.register(900)
-    model = ledger.state.models.rows[candidate]
-    assert is_within_budget(ledger.state, model, SETTINGS) == continues
-
-
 def test_rating_matches_have_their_own_budget() -> None:
     ledger = ledger_with_champions(selfplay_s=2_000)
     ledger.publish(20)
     while schedule(ledger):
         play(ledger)
     spent = measure_core_time(ledger.state, CONFIG)
-    assert 0 < spent.rating_s <= SETTINGS.evaluation_share * 0.75 * spent.total_s
+    assert 0 < spent.rating_s <= SETTINGS.evaluation_share * RATING_FRACTION * spent.total_s
     assert schedule_evaluations(ledger.state, SETTINGS) != []
     tight = replace(SETTINGS, evaluation_share=0.5 * spent.rating_s / spent.total_s)
     assert schedule_evaluations(ledger.state, tight) != []
@@ -283,24 +253,6 @@ def test_spare_time_narrows_the_champions_interval() -> None:
     spare = Run(Scenario(2, "large", SPARE_S), 0).run(10)
     margins = [measure_accuracy(run, rate_after(run)).margin for run in (busy, spare)]
     assert margins[1] < 0.8 * margins[0] and spare.measure_rating_share() <= 0.05
-
-
-@pytest.mark.parametrize(("cost_s", "may_start"), [(None, False), (10, False), (20_000, True)])
-def test_self_play_earns_matches_by_its_gpu_time(cost_s, may_start):
-    ledger = ledger_with_champions(selfplay_s=100)
-    facts = shard(900)
-    if cost_s is not None:
-        quality = ShardQuality(12.0, 0.5, facts.games)
-        stats = GameStats((facts.games, 0), (facts.games, 0, 0, 0, 0), 480)
-        facts = replace(facts, quality=quality, stats=stats, cost_ms=1000 * cost_s)
-    [item] = ledger.state.work.matching(CONFIG, "selfplay")
-    ledger.do(c.RegisterShard(item=item.id, claim=item.claim.index, shard=facts))
-    candidate = ledger.publish(20)
-    ledger.add(EvaluationWork(candidate, sha(11), 20, 8))
-    play(ledger, seconds=100)
-    assert (
-        is_within_budget(ledger.state, ledger.state.models.rows[candidate], SETTINGS) == may_start
-    )
 
 
 def test_untested_models_are_rated_at_steps_of_games() -> None:

@@ -189,7 +189,7 @@ def list_budgets(cluster, candidate):
 
 @pytest.mark.parametrize(
     ("network", "expected"),
-    [("scout", 8), ("scout64", EqualTime(91, 256)), ("v2", EqualTime(15, 256))],
+    [("scout", 32), ("scout64", EqualTime(11, 32)), ("v2", EqualTime(8, 140))],
 )
 def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, expected):
     cluster = Cluster()
@@ -216,7 +216,7 @@ def test_faster_candidate_gets_the_larger_budget():
     cluster.settings = replace(cluster.settings, network="scout")
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(256, 91)}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(32, 11)}
 
 
 @pytest.mark.compatibility
@@ -225,7 +225,7 @@ def test_older_nodes_are_given_equal_simulations():
     cluster.settings = replace(cluster.settings, network="scout")
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: 8}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: 32}
 
 
 def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
@@ -242,13 +242,13 @@ def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
         return models["gpu"], budgets
 
     first, budgets = test_next(scout)
-    assert budgets == {scout: 8}
+    assert budgets == {scout: 32}
     assert (cluster.row.champion, get_cpu_champion(cluster)) == (first, scout)
-    assert test_next()[1] == {scout: EqualTime(15, 256)}
+    assert test_next()[1] == {scout: EqualTime(8, 140)}
     second, budgets = test_next(first)
-    assert budgets == {first: 8}
+    assert budgets == {first: 32}
     third, budgets = test_next(scout, second)
-    assert budgets == {scout: EqualTime(15, 256), second: 8}
+    assert budgets == {scout: EqualTime(8, 140), second: 32}
     assert cluster.row.champion == get_cpu_champion(cluster) == third
     fourth, _ = test_next(third)
     assert cluster.row.champion == get_cpu_champion(cluster) == fourth
@@ -259,7 +259,7 @@ def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
 def test_slow_gpu_model_does_not_challenge_the_cpu_champion(cluster):
     candidate = cluster.train()["gpu"]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: 8}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: 32}
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.tracks import iter_track
-from ringrift.node.pipeline.evaluation.budget import measure_core_time
 from ringrift.node.pipeline.feedback.feedback_loops import _measure_growth
 from ringrift.node.pipeline.models import growth
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
@@ -113,45 +112,7 @@ def test_only_the_last_model_is_tested_and_at_equal_time():
     last = train_until(cluster, 8)[8].sha256
     budgets = {work.simulations for work in run_tests(cluster) if work.candidate == last}
     cost = SERVING_COSTS[CONFIG.partition("_")[0]]["scout32"]
-    assert budgets == {EqualTime(round(256 / cost), 256)}
-
-
-def start_last_test(cluster, settings):
-    """Finish a trial without other candidates, and return its last model and next matches."""
-    train_until(cluster, 8)
-    for model in cluster.state.models.with_verdict(CONFIG, None):
-        if model.track != "growth":
-            cluster.reject(model.sha256, 5, 10, 5)
-    for command in schedule_evaluations(cluster.state, settings):
-        cluster.do(command)
-    (model,) = cluster.state.models.with_verdict(CONFIG, None)
-    return model.sha256, cluster.ledger.claim()
-
-
-def test_last_model_neither_waits_for_the_evaluation_budget_nor_uses_it():
-    cluster = Cluster()
-    _, claimed = start_last_test(cluster, replace(AMPLE, evaluation_share=0.0))
-    before = measure_core_time(cluster.state, CONFIG)
-    cluster.ledger.clock_offset_ms += 60_000
-    cluster.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(5, 10, 5)))
-    after = measure_core_time(cluster.state, CONFIG)
-    assert after.evaluation_s == before.evaluation_s
-    assert after.total_s > before.total_s
-
-
-@pytest.mark.parametrize(
-    ("histogram", "is_dropped"),
-    [((34, 70, 38), False), ((36, 74, 40), True), ((39, 57, 55), False)],
-)
-def test_close_trial_ends_after_300_games_even_if_no_model_waits(histogram, is_dropped):
-    cluster = Cluster()
-    model, claimed = start_last_test(cluster, replace(AMPLE, evaluation_openings=sum(histogram)))
-    outcome = match(*histogram)
-    cluster.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
-    for command in schedule_evaluations(cluster.state, AMPLE):
-        cluster.do(command)
-    assert cluster.state.models.rows[model].matches
-    assert (cluster.state.models.rows[model].verdict is not None) == is_dropped
+    assert budgets == {EqualTime(round(32 / cost), 32)}
 
 
 def test_loss_changes_neither_the_main_track_nor_the_next_trial():
@@ -172,7 +133,7 @@ def test_main_track_continues_from_a_winner(grown, is_on):
     successor = grown.train()[""]
     assert grown.state.models.rows[successor].parent == winner
     assert grown.claim_selfplay("n") == successor
-    assert {work.simulations for work in run_tests(grown, {successor})} == {8}
+    assert {work.simulations for work in run_tests(grown, {successor})} == {32}
     assert get_preset(grown, grown.train()[""]) == "scout32"
 
 

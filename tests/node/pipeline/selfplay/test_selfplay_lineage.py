@@ -2,11 +2,9 @@
 
 import pytest
 
-from ringrift.node.pipeline.evaluation import budget
 from ringrift.node.runtime.settings import PipelineSettings
-from tests.support.node.pipeline.evaluation import is_within_budget, schedule_evaluations
+from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.pipeline.seeding import SeedLedger
-from tests.support.node.state.cluster import CONFIG
 
 WORSE, UNCLEAR = (12, 6, 2), (6, 10, 4)
 LONG_EVEN, LONG_UNCLEAR = (12, 26, 12), (14, 26, 10)
@@ -74,19 +72,6 @@ def test_promoted_successor_restores_the_regular_rule():
     assert ledger.choose_player() == newest
 
 
-def test_matches_against_an_imported_champion_are_discounted():
-    ledger = SeedLedger()
-
-    def charge_match(champion):
-        before_s = budget.measure_core_time(ledger.state, CONFIG).evaluation_s
-        ledger.record(train(ledger, champion), champion, *LONG_EVEN)
-        return budget.measure_core_time(ledger.state, CONFIG).evaluation_s - before_s
-
-    imported = ledger.promote(ledger.import_model())
-    discounted_s = charge_match(imported)
-    assert charge_match(ledger.promote(train(ledger, imported))) > 3.9 * discounted_s > 0
-
-
 def test_imported_candidate_outlasts_a_change_of_champion():
     ledger = SeedLedger()
     first = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
@@ -97,14 +82,3 @@ def test_imported_candidate_outlasts_a_change_of_champion():
     for command in schedule_evaluations(ledger.state, PipelineSettings()):
         ledger.do(command)
     assert ledger.state.models.rows[imported].verdict is None
-
-
-def test_imported_candidate_starts_without_the_budget(monkeypatch):
-    monkeypatch.setattr(budget, "measure_core_time", lambda *_: budget.CoreTime(0, 15, 100))
-    ledger = SeedLedger()
-    champion = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
-    trained = train(ledger, champion)
-    imported = ledger.import_model()
-    models = ledger.state.models.rows
-    assert is_within_budget(ledger.state, models[imported], PipelineSettings())
-    assert not is_within_budget(ledger.state, models[trained], PipelineSettings())

@@ -7,7 +7,9 @@ from ringrift.train.stats.panel.audits import find_owner, list_findings
 from ringrift.train.stats.panel.evidence import collect_claims, collect_evidence
 from ringrift.train.stats.panel.plan import list_active_members, plan_stage
 from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, SMALL_GAIN_TEST, expected_win_rate
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
+from ringrift.train.stats.sequential import SMALL_GAIN_TEST
+from ringrift.wire.job import SERVED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,
     Evidence,
@@ -24,13 +26,13 @@ CANDIDATE, CHAMPION = "c" * 64, "d" * 64
 KEYS = [SigningKey(bytes([member])) for member in range(13)]
 
 
-def make_terms(size: int, config: str = "hex8_2p") -> Terms:
+def make_terms(size: int, config: str = "hex8_2p", *, served: bool = False) -> Terms:
     seats = int(config[-2])
     return Terms(
         config=config,
         candidate=CANDIDATE,
         champion=CHAMPION,
-        seed="0" * 32,
+        seed=(SERVED_SEED_PREFIX if served else "").ljust(32, "0"),
         members=tuple(PanelMember(node=f"n{m}", key=KEYS[m].public_key) for m in range(size)),
         champion_baseline=(0,) * seats + (20,),
     )

@@ -1,11 +1,10 @@
 """Run the candidate controllers with `promotion.consensus=off`, which trusts every result."""
 
-import dataclasses
 import random
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation.budget import may_start_match
+from ringrift.node.pipeline.evaluation.budget import may_start_test
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
@@ -17,11 +16,11 @@ from ringrift.node.state.state import ClusterState
 
 
 def schedule_evaluations(
-    state: ClusterState, settings: PipelineSettings, unreachable=frozenset(), ratings=None
+    state: ClusterState, settings: PipelineSettings, unreachable=frozenset(), now_ms=0
 ) -> list[Command]:
     """Run the `evaluation` controller."""
     evaluators = _list_evaluators(state, settings, unreachable=unreachable)
-    return _observe(dataclasses.replace(evaluators, ratings=ratings or {})).schedule_matches()
+    return _observe(evaluators, now_ms).schedule_matches()
 
 
 def plan_matches(*arguments, **options) -> list[AddWork]:
@@ -41,8 +40,8 @@ def list_remaining_opponents(state: ClusterState, model: str) -> tuple[str, ...]
 
 
 def is_within_budget(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
-    """Return whether a candidate's next match may start, without any ratings."""
-    return may_start_match(state, find_challenge(state, model), settings, {})
+    """Return whether a candidate's test may start, if no time has passed since the last."""
+    return may_start_test(state, find_challenge(state, model), settings, 0)
 
 
 def _list_evaluators(
@@ -58,5 +57,5 @@ def _list_evaluators(
     return Evaluators(state, settings, unreachable)
 
 
-def _observe(evaluators: Evaluators) -> Candidates:
-    return CandidateLifecycle(random.Random(0)).observe(evaluators, 1, 0.0, 0)
+def _observe(evaluators: Evaluators, now_ms: int = 0) -> Candidates:
+    return CandidateLifecycle(random.Random(0)).observe(evaluators, 1, 0.0, now_ms)

@@ -8,6 +8,7 @@ from typing import Final
 from ringrift.base.config_names import count_players
 from ringrift.base.format import format_duration
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
 from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
 from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -22,7 +23,7 @@ MAX_STARTUP_S: Final = 300.0
 MAX_WAIT_S: Final = 1.5 * MAX_TRAINING_S
 """Work may wait for one training job, with its preparation, because those are not preempted."""
 VERDICT_GAMES: Final = 2_000
-"""A +50 Elo test needs about 500 games. The rest covers bad luck, and the tests before it."""
+"""A test plays up to 400 games. The rest covers bad luck, confirmation and the test before it."""
 
 
 class FleetInvariants:
@@ -33,7 +34,6 @@ class FleetInvariants:
         self._cluster = cluster
         self._jobs = jobs
         self._true_since: dict[object, float] = {}
-        self._slot_s = defaultdict[str, float](float)
         self._test_s = defaultdict[str, float](float)
         self._test_games = Counter[str]()
         self._counted_items: set[int] = set()
@@ -107,7 +107,6 @@ class FleetInvariants:
         for job in host.running:
             item = job.item
             work = item.payload
-            self._slot_s[item.config] += job.slots * step_s
             if isinstance(work, EvaluationWork) and not work.rating:
                 self._test_s[item.config] += step_s
                 if item.id not in self._counted_items:
@@ -133,11 +132,9 @@ class FleetInvariants:
             self._report("verdicts follow the budget", text)
 
     def _compute_verdict_bound_s(self, config: str) -> float:
-        """Return the time to earn the budget for `VERDICT_GAMES`, play them, and wait for slots."""
-        cluster = self._cluster
+        """Return the time to wait for two tests and for slots, and to play `VERDICT_GAMES`."""
         cost_s = VERDICT_GAMES * self._test_s[config] / max(1, self._test_games[config])
-        slots = self._slot_s[config] / cluster.now
-        return cost_s / (cluster.settings.pipeline.evaluation_share * slots) + cost_s + MAX_WAIT_S
+        return 2 * MAX_TEST_DELAY_MS / 1000 + cost_s + MAX_WAIT_S
 
     def _measure(self, key: object, condition: bool) -> float:
         """Return for how long a condition has held without interruption."""
