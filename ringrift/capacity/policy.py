@@ -48,7 +48,7 @@ class Worker:
     """A node that has started at least once.
 
     Attributes:
-        mode: A `drained` node has no jobs and holds no file's only replica.
+        mode: A `drained` node has no jobs, and its disk may be deleted.
         has_gpu: Whether its jobs can use a GPU, or None if unknown.
     """
 

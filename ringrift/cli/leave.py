@@ -24,8 +24,10 @@ def leave(
 
     The cluster drains, demotes and revokes the member, and the standalone node that `join` replaced
     returns. A cluster's only node becomes standalone again. All games and models are kept.
+    A service that starts the node is uninstalled.
 
-    Refuses if the cluster would lose its quorum or its only signer. If interrupted, run it again.
+    Refuses if the cluster would lose its quorum, its only signer or a file. If interrupted, run it
+    again.
     """
     from ringrift.ops import leave as operation
 

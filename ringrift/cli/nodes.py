@@ -42,8 +42,9 @@ def drain(
 ) -> None:
     """Stop a node's jobs and prevent it from claiming work.
 
-    Waits until the jobs have submitted their results and the node's files are replicated. Ctrl-C
-    stops waiting but does not cancel the drain.
+    Waits until the jobs have submitted their results, and a durable node that is staying has each
+    of the node's files. Exits 1 if no node can take them. The drain continues after that, and
+    after Ctrl-C.
     """
     from ringrift.ops.drain import await_drained
 

@@ -32,10 +32,12 @@ def stop(
 ) -> None:
     """Stop the node on this machine.
 
-    Running jobs save their results, and the sentinel exits instead of restarting the node. Exits 0
-    if the node is already stopped.
+    Running jobs save their results, and the sentinel exits instead of restarting the node. A node
+    that is already stopped is not an error.
+
+    Exits 1 if the node has files that the rest of its cluster lacks. Keep its disk in that case.
     """
-    from ringrift.ops.node_processes import stop_node
+    from ringrift.ops.node_processes import require_no_stranded_files, stop_node
 
     timeout_s = parse_duration(timeout, "--timeout", minimum="1s", maximum="1d")
     directory = locate_usable(target.profile, target.data, warn, Need.ACCESS)
@@ -50,3 +52,4 @@ def stop(
         print_json({"data": str(directory), "was_running": was_running})
     else:
         print("Stopped." if was_running else f"No node is running in {directory}.")
+    require_no_stranded_files(directory)

@@ -29,7 +29,7 @@ class TeardownOptions:
 
     Attributes:
         timeout_s: The time allowed for a drain, and for a change of the voters.
-        force: Whether to skip the drain, and to accept unreachable hosts.
+        force: Whether to skip the drain, and to accept unreachable hosts and lost files.
         keep_data: Whether games, models and snapshots stay on the hosts.
     """
 
@@ -70,8 +70,6 @@ def remove_host(fleet: Fleet, host: str, options: TeardownOptions, confirm: Conf
     is_drained = state is not None and state.node_id in node_ids and not options.force
     with drain_hosts(fleet, states, [host], options.timeout_s) if is_drained else nullcontext():
         try:
-            if is_drained and state is not None and state.status is not None:
-                _require_replicas(fleet, host)
             for node_id in node_ids:
                 _require_dispensable(_require_status(fleet.observe()), host, node_id)
                 retire_member(fleet, node_id, options.timeout_s)
@@ -93,6 +91,8 @@ def destroy_cluster(
             f"Cannot manage {join_names(missing)}. Nothing was changed. To destroy the other hosts "
             "anyway, pass --force"
         )
+    if not (options.keep_data or options.force):
+        _require_backup([states[host] for host in hosts])
     roots = [root for host in hosts if (root := states[host].root_certificate)]
     owns_key = matches_root(root_key, roots)
     deletes_key = owns_key and not options.keep_data
@@ -147,7 +147,8 @@ def _stop(
     # Without a leader no result can be submitted, and stopping everything cannot make that worse.
     can_drain = keeps_quorum or find_cluster_status(states) is not None
     drains = responding and can_drain and not options.force
-    with drain_hosts(fleet, states, responding, options.timeout_s) if drains else nullcontext():
+    drain = drain_hosts(fleet, states, responding, options.timeout_s, moves_files=keeps_quorum)
+    with drain if drains else nullcontext():
         fleet.run_on([host for host in hosts if host not in voters], stop)
         if keeps_quorum:
             require_quorum(fleet.observe())
@@ -182,13 +183,21 @@ def _require_dispensable(status: StatusView, host: str, node_id: str) -> None:
         raise FleetError(f"Cannot remove {host}. {problem}")
 
 
-def _require_replicas(fleet: Fleet, host: str) -> None:
-    """Check what a drain does not: a node also counts as drained if no other can take its files."""
-    if count := fleet.call(host, "count_sole_files"):
-        raise HostError(
-            f"it has the only copy of {plural(count, 'file')}, and no other node can take them. "
-            "Free disk space on the other nodes, or undrain them"
-        )
+def _require_backup(states: Collection[HostState]) -> None:
+    """Raise `FleetError` unless a backup has every needed file, because no node is staying."""
+    if not any(state.node_id for state in states):
+        return
+    views = [state.status.replicas for state in states if state.status is not None]
+    # Only the node that writes a backup knows what it holds.
+    counts = [it.not_backed_up for it in views if it is not None and it.not_backed_up is not None]
+    if counts and not min(counts):
+        return
+    finding = f"{plural(min(counts), 'file')} would be lost" if counts else "Files may be lost"
+    raise FleetError(
+        f"{finding}: no running node has backed up all games and models to S3 or a network file "
+        "system. Nothing was changed. Run `ringrift pause` and `ringrift backup now`, or pass "
+        "--keep-data. To delete them anyway, pass --force"
+    )
 
 
 def _describe_deletion(states: Mapping[str, HostState], options: TeardownOptions, goal: str) -> str:

@@ -34,6 +34,7 @@ from ringrift.node.lifecycle.create import (
     discard_unused_key,
     prepare_to_join,
 )
+from ringrift.node.lifecycle.leave import has_left_with_token
 from ringrift.node.lifecycle.restore_target import (
     archive_node_files,
     find_standalone_archive,
@@ -326,6 +327,7 @@ def join_if_needed(
     A standalone node is replaced only if it is stopped, and `--data` was omitted (`is_default`).
     """
     paths = NodePaths(directory)
+    was_pending = intent.pending(paths) is not None
     try:
         token = begin_join(paths, source)
     except TokenFormatError as error:
@@ -335,6 +337,12 @@ def join_if_needed(
         return
     member = find_existing_member(paths, token, reporter)
     if member is None:
+        if not was_pending and has_left_with_token(paths, token):
+            intent.clear(paths)
+            raise PathError(
+                f"{paths.data} has left the cluster that this token is for. To join it again, run "
+                "`ringrift join`"
+            )
         if holds_standalone_node(paths) and not is_default:
             raise PathError(
                 f"{paths.data} already holds a standalone node. Replace it with `ringrift join`, "

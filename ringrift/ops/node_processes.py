@@ -16,10 +16,13 @@ from typing import Final, NamedTuple
 import psutil
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import join_names, plural
 from ringrift.location.roots import list_roots
+from ringrift.node.data.stranded import read_report
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.ops import Reporter
+from ringrift.wire.text import printable
 
 SENTINEL_MODULE: Final = "ringrift.node.lifecycle.sentinel"
 NODE_MODULE: Final = "ringrift.node"
@@ -57,6 +60,22 @@ def stop_node(
     reporter.note("Stopping the node; running jobs are saving their results.")
     _wait_for_exit([*sentinels, *nodes], timeout_s)
     return True
+
+
+def require_no_stranded_files(directory: Path) -> None:
+    """Raise `UserError` with exit code 1 unless a stopped node's disk may be deleted."""
+    if (report := read_report(directory)) is None:
+        return
+    if report.files:
+        examples = join_names(f"{file.kind} {file.sha256[:12]}" for file in report.files)
+        finding = f"it has the only safe copy of {plural(len(report.files), 'file')} ({examples})"
+    else:
+        finding = "it may have the only copy of some files"
+    raise UserError(
+        f"The node is stopped, but {finding}: {printable(report.reason)}.\nKeep {directory}. To "
+        "delete it, start the node again and run `ringrift drain` first",
+        exit_code=1,
+    )
 
 
 def find_node_processes(directory: Path) -> NodeProcesses:

@@ -12,6 +12,7 @@ from ringrift.connection import Warn
 from ringrift.deploy import service
 from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
+    ManagerError,
     ManagerName,
     Scope,
     ServiceManager,
@@ -22,6 +23,7 @@ from ringrift.deploy.service_spec import (
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.variables import PUBLIC
+from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
 
 _TASK_DIRECTORIES = Path(".local/state/ringrift")
@@ -127,3 +129,22 @@ def find_installed(name: str, scope: Scope | None) -> ServiceManager | None:
         if os.path.lexists(service.get_definition_path(manager, name)):
             return manager
     return None
+
+
+def uninstall_node_services(data: Path, reporter: Reporter) -> None:
+    """Uninstall the services that start the node in `data`, or say how if that needs root."""
+    if (name := service.detect_manager()) is None:
+        return
+    for manager in (service.build_manager(name, "user"), service.build_manager(name, "system")):
+        for found in service.find_services(manager, data):
+            try:
+                require_permission(manager)
+                service.uninstall(manager, found)
+            except (UserError, ManagerError, OSError):
+                sudo = "sudo " if manager.scope == "system" else ""
+                reporter.warn(
+                    f"the service {found} would start a node here at the next boot. Run "
+                    f"`{sudo}ringrift service uninstall --name {found}`."
+                )
+            else:
+                reporter.info(f"Uninstalled the service {found}.")

@@ -100,7 +100,7 @@ class NodeDetailView(View, frozen=True):
         peers: Its current connections.
         files: The number of required files that it stores.
         file_bytes: The total size of those files.
-        sole_files: The number of required files that no other node stores.
+        sole_files: The number of required files that would be lost with its disk.
         settings: Its node-level settings that differ from the defaults, without secrets.
     """
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from ringrift.base.format import plural
 from ringrift.base.quorum import count_quorum
 from ringrift.wire.actions import (
     ActionRequest,
@@ -19,7 +20,7 @@ from ringrift.wire.actions import (
     SetTiming,
     TransferLeadership,
 )
-from ringrift.wire.views import JoinRequestView, NodeView, StatusView
+from ringrift.wire.views import FilesAtRiskView, JoinRequestView, NodeView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
 
 
@@ -223,3 +224,24 @@ def format_removal(member: str, *, is_voter: bool) -> str:
     """Return the commands that remove a member from its cluster."""
     demotion = f"`ringrift operator role {member} node`, then " if is_voter else ""
     return f"{demotion}`ringrift operator revoke {member}`"
+
+
+def describe_files_at_risk(node: str, files: FilesAtRiskView) -> str:
+    """Name the files that keep a node from going, and the fix if no other node can take them."""
+    examples = ", ".join(files.examples) + (", ..." if files.count > len(files.examples) else "")
+    text = f"{node} has the only safe copy of {plural(files.count, 'file')} ({examples})"
+    if files.obstacle is None:
+        return text
+    return f"{text}, and no other node can take over. First {files.obstacle}"
+
+
+def find_drain_obstacle(node: NodeView) -> str | None:
+    """Return why a node's files cannot be copied to a node that is staying, or None."""
+    files = node.files_at_risk
+    if files is None:
+        return None
+    if files.obstacle is not None:
+        return describe_files_at_risk(node.id, files)
+    if is_unreachable(node):
+        return f"{describe_files_at_risk(node.id, files)}, and is unreachable. First start it"
+    return None

@@ -22,6 +22,8 @@ PREFIX = "rr1."
 REJOIN_PREFIX = "rrf1."
 TOKEN_VARIABLE = "RINGRIFT_JOIN_TOKEN"
 LEAVE_PATH = "/leave"
+FILES_AT_RISK = "files_at_risk"
+"""The error code for a leave that would lose files. The next replication scan may lift it."""
 MEMBER_REVOKED = "member_revoked"
 """The error code of any request by a revoked member."""
 MAX_CHARS = 8_192

@@ -1,5 +1,6 @@
 """Stopping, removing and destroying simulated hosts."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -80,7 +81,7 @@ def test_host_with_the_only_copy_of_a_file_is_kept(is_running: bool) -> None:
     world["x"].sole_files = 1
     if not is_running:
         world["x"].stop()
-    with pytest.raises(FleetError, match="only copy"):
+    with pytest.raises(FleetError, match="only safe copy"):
         remove_host(world.open_fleet(), "x", OPTIONS, print)
     assert (world["x"].revoked, world["x"].mode, world["x"].cluster) == (False, "active", "cluster")
 
@@ -110,6 +111,29 @@ def test_root_key_is_deleted_only_with_the_last_host(tmp_path: Path) -> None:
     world["y"].reachable = True
     destroy_cluster(world.open_fleet(), root_key, OPTIONS, print)
     assert (any(host.cluster for host in world), root_key.exists()) == (False, False)
+
+
+def test_destroy_needs_one_complete_backup_or_an_option(tmp_path: Path) -> None:
+    def destroy(options: TeardownOptions, complete: str = "") -> bool:
+        world = World.deployed()
+        for host in world:
+            host.not_backed_up = 0 if host.name in complete else 9
+        with suppress(FleetError):
+            destroy_cluster(world.open_fleet(), tmp_path / "root.pem", options, print)
+        return bool(world.changes)
+
+    assert not destroy(OPTIONS)
+    assert destroy(OPTIONS, complete="b")
+    assert destroy(FORCE) and destroy(TeardownOptions(10, keep_data=True))
+
+
+def test_whole_cluster_stops_although_no_node_can_take_the_files() -> None:
+    world = World.deployed()
+    world["x"].sole_files = 1
+    with pytest.raises(FleetError, match="only safe copy"):
+        stop_hosts(world.open_fleet(), ["x"], OPTIONS)
+    stop_hosts(world.open_fleet(), [], OPTIONS)
+    assert not any(host.running for host in world)
 
 
 def test_kept_data_is_drained_first_and_keeps_the_root_key(tmp_path: Path) -> None:

@@ -82,7 +82,9 @@ def destroy(
     inventory: InventoryFile = DEFAULT_INVENTORY,
     *,
     keep_data: KeepData = False,
-    force: Annotated[bool, flag("Skip the drain, and continue without unreachable hosts.")] = False,
+    force: Annotated[
+        bool, flag("Continue without a backup, a drain or unreachable hosts. Files may be lost.")
+    ] = False,
     yes: Confirmed = False,
     timeout: DrainTimeout = DEFAULT_TIMEOUT,
     as_json: AsJson = False,
@@ -91,6 +93,8 @@ def destroy(
 
     Deletes the services, releases, credentials and data, this machine's `fleet watch` service and,
     unless --keep-data is given, this cluster's root key. Backups and your own files are kept.
+
+    Refuses to delete games or models that are not in a backup on S3 or a network file system.
     """
     options = TeardownOptions(parse_timeout(timeout), force, keep_data)
     loaded = load_inventory(inventory, print_note)

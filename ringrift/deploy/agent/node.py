@@ -11,7 +11,7 @@ from typing import Any
 
 from ringrift.deploy.agent import ownership
 from ringrift.deploy.agent.layout import Layout, is_member
-from ringrift.deploy.agent.system import AgentError, read_json, run, write_file
+from ringrift.deploy.agent.system import AgentError, run, write_file
 
 STATUS_TIMEOUT_S = 5
 REQUEST_TIMEOUT_S = 60
@@ -29,15 +29,6 @@ def read_status(layout: Layout) -> dict[str, Any] | None:
 def submit_action(layout: Layout, action: dict[str, Any]) -> dict[str, Any]:
     """Submit an operator action and return the reply."""
     return json.loads(request(layout, "/actions", json.dumps(action)))
-
-
-def count_sole_files(layout: Layout) -> int:
-    """Return the number of needed files of which this node has the only available copy."""
-    node_id = read_json(layout.data / "identity.json")["node_id"]
-    count = json.loads(request(layout, f"/nodes/{node_id}")).get("sole_files")
-    if count is None:
-        raise AgentError("the node has not counted its files yet; try again")
-    return count
 
 
 def report_fleet(layout: Layout, report: dict[str, Any]) -> None:

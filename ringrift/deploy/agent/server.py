@@ -107,7 +107,6 @@ READS: dict[str, Callable[..., object]] = {
     "read_wheel": releases.read_wheel,
     "check_host": software.check_host,
     "check_gpus": releases.check_gpus,
-    "count_sole_files": node.count_sole_files,
     "read_routes": probes.read_routes,
     "probe_transfers": probes.probe_transfers,
     "report_fleet": node.report_fleet,

@@ -47,6 +47,7 @@ from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import WORK_STATES, Item, Kind
 from ringrift.wire.fixes import resolve_fixes
+from ringrift.wire.impact import describe_files_at_risk
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
     BackupAgeView,
@@ -421,6 +422,7 @@ def _build_node_view(
         inbound=None if row.boot_record is None or row.key is None else row.reach.inbound,
         signer=None if row.boot_record is None else _unset_to_none(row.boot_record.signs),
         boot=row.boot or None,
+        files_at_risk=observed.files_at_risk.get(row.id),
         provider=hosting.provider,
         cost_per_hour=hosting.cost_per_hour,
     )
@@ -481,13 +483,9 @@ def _build_gpu_views(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
 
 
 def _get_node_mode(state: ClusterState, row: Member, observed: Observation) -> NodeMode:
-    """Return a node's mode. It remains draining while it has the only replica of a needed file."""
-    mode, evacuated = state.node_mode(row.id), observed.drained
-    return (
-        "draining"
-        if mode == "drained" and evacuated is not None and row.id not in evacuated
-        else mode
-    )
+    """Return a node's mode. It remains draining until it is known that it may go."""
+    mode = state.node_mode(row.id)
+    return "draining" if mode == "drained" and row.id not in observed.drained else mode
 
 
 def _build_member_views(
@@ -553,9 +551,8 @@ def _build_member_warnings(
             "certificates expire within 30 days. Run `ringrift operator authority` on another "
             "voter to add a signer."
         )
-    if files := observed.sole_replicas.get(row.id, 0):
-        subject = "1 required file is" if files == 1 else f"{files} required files are"
-        warnings.append(f"{subject} stored only on this node.")
+    if files := observed.files_at_risk.get(row.id):
+        warnings.append(f"{describe_files_at_risk('This node', files)}.")
     return tuple(warnings)
 
 

@@ -106,7 +106,7 @@ class ReplicaScan:
         files: The number of files of each kind.
         under_replicated: The number of files of each kind that have too few replicas.
         unavailable: The number of files of each kind that exist only on unreachable nodes.
-        sole_copies: The number of files for which each node has the only available copy.
+        lost: The files that no member holds.
         fewest_replicas: The lowest number of reachable holders of any file.
     """
 
@@ -123,7 +123,7 @@ class ReplicaScan:
     files: Counter[str] = field(default_factory=Counter[str])
     under_replicated: Counter[str] = field(default_factory=Counter[str])
     unavailable: Counter[str] = field(default_factory=Counter[str])
-    sole_copies: Counter[str] = field(default_factory=Counter[str])
+    lost: list[NeededFile] = field(default_factory=list[NeededFile])
     fewest_replicas: int | None = None
 
     def add_files(self, files: Iterable[NeededFile]) -> None:
@@ -148,9 +148,9 @@ class ReplicaScan:
             online = current - self.unreachable
             if self.fewest_replicas is None or len(online) < self.fewest_replicas:
                 self.fewest_replicas = len(online)
-            if len(available := online or current) == 1:
-                self.sole_copies.update(available)
             is_local = sha256 in self.local
+            if not current and not is_local:
+                self.lost.append(file)
             if is_local and self.me not in holders and self._should_report(holders):
                 self.has.append(sha256)
             elif not is_local and self.me in holders:
@@ -172,9 +172,10 @@ class ReplicaScan:
 
     def _should_report(self, holders: tuple[str, ...]) -> bool:
         # Report a required replica even if departed or unreachable holders fill the limit.
-        return len(holders) < MAX_HOLDERS or (
-            self.me in self.placement.eligible and self.placement.count_missing(holders) > 0
-        )
+        is_reachable = self.state.has_reachable_holder(holders, self.unreachable)
+        if len(holders) < MAX_HOLDERS or not is_reachable:
+            return True
+        return self.me in self.placement.eligible and self.placement.count_missing(holders) > 0
 
 
 class StoredFile(NamedTuple):

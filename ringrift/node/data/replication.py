@@ -13,7 +13,9 @@ from itertools import islice
 import trio
 
 from ringrift.base.format import plural
+from ringrift.node.data.backup.contents import select_essential_files
 from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.data.departure import DepartureRule, DepartureScan
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.data.placement import (
     ReplicaPlacement,
@@ -29,9 +31,10 @@ from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
+from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
-from ringrift.wire.views import MetricValue, ReplicasView
+from ringrift.wire.views import FilesAtRiskView, MetricValue, ReplicasView
 
 MIN_SCAN_INTERVAL_S = 5.0
 MAX_SCAN_INTERVAL_S = 30.0
@@ -59,11 +62,12 @@ class Replication:
         fetch: Downloads a file.
         publish: Uploads a file and returns whether it succeeded.
         bytes_per_s: The limit on the average transfer rate.
+        confirm: Returns those of the given keepers that confirm their copies of a node's files.
         statuses: Returns each peer's liveness according to gossip.
+        backed_up: Returns the files in a backup that outlives this machine.
         needed: The files that work may read. Each scan updates this and the attributes below.
         obsolete: Optimizer states that no training job will resume from.
-        sole_copies: The number of files for which each node has the only copy.
-        drained: Draining nodes with no work or files left to move, or None if unknown.
+        files_at_risk: The files that would be lost with each node's disk.
         replicas: The replica counts, or None if unknown.
     """
 
@@ -79,18 +83,32 @@ class Replication:
     blocking: BlockingRunner
     bytes_per_s: float
     wakeup: Wakeup
+    confirm: Callable[[str, Iterable[str]], Awaitable[AbstractSet[str]]]
     statuses: Callable[[], Mapping[str, MemberStatus]] = dict[str, MemberStatus]
+    backed_up: Callable[[], AbstractSet[str]] = frozenset[str]
     needed: AbstractSet[str] = frozenset()
     obsolete: frozenset[str] = frozenset()
-    sole_copies: dict[str, int] = field(default_factory=dict[str, int])
-    drained: frozenset[str] | None = None
+    files_at_risk: dict[str, FilesAtRiskView] = field(default_factory=dict[str, FilesAtRiskView])
     replicas: ReplicasView | None = None
+    _drained: dict[str, Member] = field(default_factory=dict[str, Member])
     _copied: int = 0
     _scans: int = 0
     _error: str = ""
     _failed: dict[str, int] = field(default_factory=dict[str, int])
     _waiting_since: dict[str, float] = field(default_factory=dict[str, float])
     _missing_since: float | None = None
+
+    @property
+    def drained(self) -> frozenset[str]:
+        """The draining nodes that may go."""
+        # Every change replaces the row, so this excludes a node that was active since its scan.
+        rows = self.state().members.rows
+        return frozenset(node for node, row in self._drained.items() if rows.get(node) is row)
+
+    def count_files_at_risk(self) -> int:
+        """Return the number of files that would be lost with this node's disk."""
+        files = self.files_at_risk.get(self.me)
+        return 0 if files is None else files.count
 
     def retention_policy(
         self, in_use: Iterable[str], spare_bytes: int, budget: DiskBudget | None = None
@@ -101,12 +119,13 @@ class Replication:
     async def run(self, reporter: LoopReporter) -> None:
         """Scan for missing replicas, transfer files and report local changes until cancelled."""
         while True:
-            scan = await self._scan()
+            scan, departures = await self._scan()
+            is_confirming = await self._update_drained(departures)
             unconfirmed = self._list_unconfirmed_nodes(scan)
             if not self.state().features.replica_tracking:
                 reporter.report(reason="replication starts once all nodes are upgraded")
             else:
-                self.replicas = None if unconfirmed else _summarize_replicas(scan)
+                self.replicas = None if unconfirmed else _summarize_replicas(scan, departures)
                 reason = self._describe_status(scan)
                 problem = (
                     None
@@ -119,21 +138,18 @@ class Replication:
                 self._error = ""
                 await self._push(scan)
                 await self._report_files(await self._fetch(scan.fetch), [])
-            is_waiting = bool(self._waiting_since or unconfirmed)
+            is_waiting = bool(self._waiting_since or unconfirmed) or is_confirming
             is_busy = is_waiting or bool(scan.fetch or scan.push)
             idle_s = 0.0 if is_busy else scan.files.total() * SCAN_INTERVAL_S_PER_FILE
             await self.clock.sleep(max(MIN_SCAN_INTERVAL_S, idle_s))
             if not is_waiting:
                 await self.wakeup.wait(MAX_SCAN_INTERVAL_S)
 
-    async def _scan(self) -> ReplicaScan:
+    async def _scan(self) -> tuple[ReplicaScan, DepartureScan]:
         state = self.state()
         unreachable = self.unreachable() | find_down_nodes(self.statuses(), REPLICATION_TIMEOUT_S)
-        idle = [
-            row.id
-            for row in state.members.nodes()
-            if row.mode == "draining" and not any(True for _ in state.work.claimed_by(row.id))
-        ]
+        rule = DepartureRule.from_state(state, unreachable, self.full(), self.backed_up())
+        departures = DepartureScan(state, rule)
         # Read optimizer states before the scan, so that any added during it are not obsolete.
         optimizer_states = {model.provenance.state for model in state.models.rows.values()}
         local = await self.blocking(self.store.hashes)
@@ -146,6 +162,7 @@ class Replication:
         files = state.needed_files()
         while batch := list(islice(files, FILES_PER_CHECKPOINT)):
             scan.add_files(batch)
+            departures.add_files(batch)
             needed |= dict.fromkeys(file.sha256 for file in batch)
             stored += [file.sha256 for file in batch if file.sha256 in local]
             await trio.lowlevel.checkpoint()
@@ -153,15 +170,20 @@ class Replication:
         self.obsolete = frozenset(
             sha256 for sha256 in optimizer_states if sha256 and sha256 not in needed
         )
-        if state.features.replica_tracking:
-            self.sole_copies = dict(scan.sole_copies)
-            self.drained = frozenset(
-                node
-                for node in idle
-                if not scan.sole_copies[node] or not placement.eligible.keys() - {node}
-            )
+        self.files_at_risk = departures.summarize()
         await self._verify_next_file(stored)
-        return scan
+        return scan, departures
+
+    async def _update_drained(self, departures: DepartureScan) -> bool:
+        """Decide which nodes may go. Return whether any of them waits only for its keepers."""
+        ready = departures.list_ready()
+        self._drained = {node: self._drained[node] for node in self.drained.intersection(ready)}
+        for node in ready:
+            if node not in self._drained:
+                confirmed = await self.confirm(node, departures.list_keepers(node))
+                if departures.may_go(node, confirmed):
+                    self._drained[node] = departures.idle[node]
+        return len(self._drained) < len(ready)
 
     async def _verify_next_file(self, files: list[str]) -> None:
         """Verify one file per scan, round-robin. A corrupt file is deleted and replicated again."""
@@ -264,13 +286,15 @@ class Replication:
         return f"{total} files have at least {factor} replicas"
 
 
-def _summarize_replicas(scan: ReplicaScan) -> ReplicasView:
+def _summarize_replicas(scan: ReplicaScan, departures: DepartureScan) -> ReplicasView:
     return ReplicasView(
         files=scan.files.total(),
         wanted=scan.placement.replication_factor,
         fewest=scan.fewest_replicas,
         under_replicated=scan.under_replicated.total(),
         unavailable=scan.unavailable.total(),
+        lost=len(select_essential_files(scan.state, scan.lost)),
+        not_backed_up=departures.not_backed_up,
     )
 
 

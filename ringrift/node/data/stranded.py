@@ -1,4 +1,8 @@
-"""Report the files that exist only on a node that is stopping."""
+"""Report the files that exist only on a node that is stopping.
+
+A member's report exists from its start until a graceful stop finds no such file. So a node that was
+killed never looks as if its disk could be deleted.
+"""
 
 import shlex
 import sys
@@ -9,13 +13,18 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.format import is_or_are, plural
+from ringrift.base.writing import write_private_file
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.files import NeededFile
+from ringrift.wire.decoding import json_decoder
 from ringrift.wire.text import printable
 
 REPORT_FILE = "stranded.json"
 MAX_PRINTED_FILES = 20
+MAX_REPORT_BYTES = 64 * MIB
+UNCHECKED = "the node has not stopped gracefully"
 FILE_KIND_LABELS = {
     "shard": "shard",
     "network": "model",
@@ -31,19 +40,49 @@ class StrandedData:
     """Data left unreplicated at shutdown. Falsy if the cluster no longer depends on this node.
 
     Attributes:
-        files: Registered files without a durable replica on another node.
+        files: Registered files that would be lost with this node's disk.
         unregistered: Finished shards that were not submitted to the cluster.
-        unrecorded: Hashes of uploaded files whose new replica is not yet in the cluster state.
         reason: Why `files` were not uploaded.
     """
 
     files: tuple[NeededFile, ...] = ()
     unregistered: tuple[Path, ...] = ()
-    unrecorded: tuple[str, ...] = ()
     reason: str = ""
 
     def __bool__(self) -> bool:
-        return bool(self.files or self.unregistered or self.unrecorded)
+        return bool(self.files or self.unregistered)
+
+
+class StrandedFile(msgspec.Struct, frozen=True):
+    """An entry of the report."""
+
+    kind: str
+    sha256: str
+    path: str
+
+
+class StrandedReport(msgspec.Struct, frozen=True):
+    """The contents of `REPORT_FILE`. Without files, it is unknown which ones are stranded."""
+
+    reason: str
+    files: tuple[StrandedFile, ...] = ()
+
+
+def mark_unchecked(data: Path) -> None:
+    """Record that any file may be stranded. Blocks."""
+    with suppress(OSError):  # A node must start on a full disk.
+        write_private_file(data / REPORT_FILE, msgspec.json.encode(StrandedReport(UNCHECKED)))
+
+
+def read_report(data: Path) -> StrandedReport | None:
+    """Return a stopped node's report, or None if no file is stranded."""
+    try:
+        text = read_bounded(data / REPORT_FILE, MAX_REPORT_BYTES)
+        return json_decoder(StrandedReport).decode(text)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        return StrandedReport(f"{REPORT_FILE} cannot be read ({error})")
 
 
 @dataclass(slots=True)
@@ -56,8 +95,6 @@ class StrandedReporter:
 
     def report(self, stranded: StrandedData) -> None:
         """Report `stranded`, unless the previous report listed the same files. Blocks."""
-        if stranded.unrecorded:
-            log.warning("uploads are not yet recorded as replicas", files=len(stranded.unrecorded))
         files = (
             *(
                 (FILE_KIND_LABELS[file.kind], self.store.path(file.sha256))
@@ -77,10 +114,10 @@ class StrandedReporter:
     def _warn(self, files: tuple[tuple[str, Path], ...], reason: str) -> None:
         log.warning("files are stranded on this node", files=len(files), reason=reason)
         report = self.data / REPORT_FILE
-        entries = [{"kind": kind, "sha256": path.stem, "path": str(path)} for kind, path in files]
+        entries = tuple(StrandedFile(kind, path.stem, str(path)) for kind, path in files)
         listing = [f"  {kind}: {path}" for kind, path in files]
         with suppress(OSError):  # If the list cannot be saved, print all of it.
-            report.write_bytes(msgspec.json.encode({"reason": reason, "files": entries}))
+            write_private_file(report, msgspec.json.encode(StrandedReport(reason, entries)))
             listing = [*listing[:MAX_PRINTED_FILES], f"The full list is in {report}."]
         count = f"{plural(len(files), 'file')} {is_or_are(len(files))}"
         _print(

@@ -16,6 +16,7 @@ from ringrift.node.state.work import Item
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
     CircuitView,
+    FilesAtRiskView,
     GpuView,
     LoopView,
     ProblemView,
@@ -53,8 +54,8 @@ class Observation:
         expired: The peers that cannot connect because their certificate has expired.
         standings: Each peer's liveness according to gossip.
         soft: The latest soft state received from each peer.
-        sole_replicas: For each node, the number of needed files that only it holds.
-        drained: The nodes that can safely be stopped, or None if unknown.
+        files_at_risk: The needed files that would be lost with each node's disk.
+        drained: The nodes that may go.
         shares: The self-play allocation and the effects of the feedback loops.
         over_budget: The hashes of the candidates that wait for the evaluation budget.
         game_stats: How each configuration's recent games ended, where that is known.
@@ -88,8 +89,8 @@ class Observation:
     expired: frozenset[str] = frozenset()
     standings: Mapping[str, MemberStatus] = field(default_factory=dict[str, MemberStatus])
     soft: Mapping[str, SoftStateRecord] = field(default_factory=dict[str, SoftStateRecord])
-    sole_replicas: Mapping[str, int] = field(default_factory=dict[str, int])
-    drained: frozenset[str] | None = None
+    files_at_risk: Mapping[str, FilesAtRiskView] = field(default_factory=dict[str, FilesAtRiskView])
+    drained: frozenset[str] = frozenset()
     shares: Shares = NO_SHARES
     over_budget: frozenset[str] = frozenset()
     game_stats: Mapping[str, GameStatsView] = field(default_factory=dict[str, GameStatsView])

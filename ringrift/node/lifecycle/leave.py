@@ -12,8 +12,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ringrift.base.writing import fsync_path
+from ringrift.node.data.stranded import REPORT_FILE
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
+from ringrift.node.lifecycle.create import has_joined_with_token
 from ringrift.node.lifecycle.restore_target import (
     archive_node_files,
     create_archive,
@@ -23,18 +25,29 @@ from ringrift.node.lifecycle.restore_target import (
 )
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import NodePaths, read_identity
+from ringrift.wire.join import Token
 
 
-def inspect_sole_voter(paths: NodePaths) -> recovery.LogInspection | None:
-    """Return the Raft log of a node that is its cluster's only voter, or else None."""
+def has_left_with_token(paths: NodePaths, token: Token) -> bool:
+    """Return whether a membership that began with this token has been archived."""
+    return any(has_joined_with_token(NodePaths(folder), token) for folder in list_archives(paths))
+
+
+def inspect_voter(paths: NodePaths) -> recovery.LogInspection | None:
+    """Return a voter's Raft log, or None if the node has no usable one."""
     identity = read_identity(paths)
     if identity is None or not identity.votes:
         return None
     try:
-        found = recovery.inspect_log(paths)
+        return recovery.inspect_log(paths)
     except LogCorruptError:
         return None  # Only the other voters can remove it, and its files are then archived.
-    return found if found.state.voters == (identity.node_id,) else None
+
+
+def inspect_sole_voter(paths: NodePaths) -> recovery.LogInspection | None:
+    """Return the Raft log of a node that is its cluster's only voter, or else None."""
+    found = inspect_voter(paths)
+    return found if found is not None and found.state.voters == (found.identity.node_id,) else None
 
 
 def undo_membership(paths: NodePaths, new_cluster: str, now_ms: int) -> Path | None:
@@ -54,7 +67,9 @@ def undo_membership(paths: NodePaths, new_cluster: str, now_ms: int) -> Path | N
         else:
             archive_node_files(paths, set(), keep_key=True)
             archive = list_archives(paths)[-1]
-        for path in (paths.seeds, paths.join_addresses, paths.token_hash, paths.origin):
+        if paths.token_hash.exists():
+            paths.token_hash.replace(archive / paths.token_hash.name)
+        for path in (paths.seeds, paths.join_addresses, paths.origin, paths.data / REPORT_FILE):
             path.unlink(missing_ok=True)
         paths.tls.rename(archive / paths.tls.name)
         fsync_path(paths.data)
@@ -71,7 +86,7 @@ def _make_standalone(
     if state.members.is_open:
         return
     for row in list(state.members.rows.values()):
-        state.members.rows[row.id] = replace(row, key=None)
+        state.members.rows[row.id] = replace(row, key=None, mode="active", deadline_s=None)
         if row.id != found.identity.node_id and row.revoked is None:
             state.members.revoke(row.id, state.index)
     source = recovery.RecoverySource("leave", found.identity.incarnation, state, found.term)

@@ -5,7 +5,6 @@ import re
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import count, takewhile
 from pathlib import Path
 
 import msgspec
@@ -24,6 +23,7 @@ from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"
 _SHARDS = "[0-9a-f][0-9a-f]"
+_ARCHIVE = re.compile(rf"{REPLACED_PREFIX}[0-9]+")
 _STAGED_LOG = re.compile(r"log\.(draft|[0-9a-f]{32})")
 _HARMLESS = re.compile(
     rf"\..*|lost\+found|{REPLACED_PREFIX}\d+|(node|sentinel|up|stranded)\..*"
@@ -132,7 +132,9 @@ def create_archive(paths: NodePaths) -> Path:
     used = list_archives(paths)
     if used and not any(used[-1].iterdir()):
         return used[-1]
-    folder = paths.data / f"{REPLACED_PREFIX}{len(used) + 1}"
+    # The games and models of an archive may outlast its directory.
+    numbers = map(_get_archive_number, [*used, *_list_archives_in(paths.blobs)])
+    folder = paths.data / f"{REPLACED_PREFIX}{max(numbers, default=0) + 1}"
     create_directory(folder, 0o700)
     return folder
 
@@ -145,9 +147,17 @@ def is_archive_interrupted(paths: NodePaths) -> bool:
 
 
 def list_archives(paths: NodePaths) -> list[Path]:
-    """Return the archive directories, oldest first."""
-    folders = (paths.data / f"{REPLACED_PREFIX}{number}" for number in count(1))
-    return list(takewhile(Path.exists, folders))
+    """Return the archive directories, oldest first. The user may have deleted some."""
+    return _list_archives_in(paths.data)
+
+
+def _list_archives_in(directory: Path) -> list[Path]:
+    found = [it for it in directory.glob(f"{REPLACED_PREFIX}*") if _ARCHIVE.fullmatch(it.name)]
+    return sorted(filter(Path.is_dir, found), key=_get_archive_number)
+
+
+def _get_archive_number(folder: Path) -> int:
+    return int(folder.name.removeprefix(REPLACED_PREFIX))
 
 
 def find_standalone_archive(paths: NodePaths) -> Path | None:

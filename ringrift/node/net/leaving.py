@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ringrift.base.format import join_names, plural
+from ringrift.base.format import join_names
 from ringrift.base.quorum import count_quorum
 from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
 from ringrift.node.raft.replica import CommitResult, ReplicaError
@@ -20,7 +20,9 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.join import LEAVE_PATH, LeaveReply
+from ringrift.wire.impact import describe_files_at_risk
+from ringrift.wire.join import FILES_AT_RISK, LEAVE_PATH, LeaveReply
+from ringrift.wire.views import FilesAtRiskView
 
 COMMIT_TIMEOUT_S = 4.0
 
@@ -30,15 +32,15 @@ class LeaveContext:
     """What the voter `me` knows about the cluster.
 
     Attributes:
-        drained: The draining nodes with no work or files left to move.
-        sole_copies: The number of files for which each node has the only replica.
+        drained: The draining nodes that may go.
+        files_at_risk: The files that would be lost with each node's disk.
     """
 
     me: str
     state: ClusterState
     unreachable: AbstractSet[str]
     drained: AbstractSet[str]
-    sole_copies: Mapping[str, int]
+    files_at_risk: Mapping[str, FilesAtRiskView]
 
 
 def plan_leave(context: LeaveContext, member: str) -> tuple[str, c.Command | None]:
@@ -54,16 +56,12 @@ def plan_leave(context: LeaveContext, member: str) -> tuple[str, c.Command | Non
     _require_dispensable(context, member)
     row = state.members.rows[member]
     if row.is_node and row.boot_record is not None and member not in context.drained:
-        if member not in context.unreachable:
-            drain = c.SetNodeMode(node=member, mode="draining", by=me)
-            is_draining = row.mode == "draining" and row.deadline_s is None
-            return "Waiting for its results and files to be replicated", (
-                None if is_draining else drain
-            )
-        if files := context.sole_copies.get(member):
-            raise RequestError(
-                503, f"{member} has the only replica of {plural(files, 'file')}; start its node"
-            )
+        _require_movable_files(context, member)
+        drain = c.SetNodeMode(node=member, mode="draining", by=me)
+        is_draining = row.mode == "draining" and row.deadline_s is None
+        return "Waiting for its results and files to be replicated", None if is_draining else drain
+    if member in context.files_at_risk:
+        raise RequestError(503, f"the files of {member} are being counted again")
     if row.role == "voter" or member in state.voters:
         demotion = c.ChangeRole(member=member, role="node", by=me)
         return "Removing it from the voters", demotion if row.role == "voter" else None
@@ -77,13 +75,27 @@ def _require_dispensable(context: LeaveContext, member: str) -> None:
     if member in state.voters and len(remaining) - len(down) < count_quorum(len(remaining)):
         message = f"The cluster would lose its quorum. First start or remove {join_names(down)}"
         raise RequestError(409, message, "quorum_needed")
-    if state.members.signers() == [member]:
+    signers = state.members.signers() or []
+    # A draining signer may be leaving at the same time.
+    others = [state.members.rows[signer] for signer in signers if signer != member]
+    if member in signers and all(row.mode == "draining" for row in others):
+        undrain = f"undrain {join_names(row.id for row in others)}, or " if others else ""
         raise RequestError(
             409,
-            f"Only {member} can sign certificates. First run `ringrift operator authority` with "
-            "the root key on another voter",
+            f"No other active node can sign certificates. First {undrain}run `ringrift operator "
+            "authority` with the root key on another voter",
             "last_signer",
         )
+
+
+def _require_movable_files(context: LeaveContext, member: str) -> None:
+    if (files := context.files_at_risk.get(member)) is None:
+        return
+    message = describe_files_at_risk(member, files)
+    if files.obstacle is not None:
+        raise RequestError(409, message, FILES_AT_RISK)
+    if member in context.unreachable:
+        raise RequestError(409, f"{message}. First start its node", FILES_AT_RISK)
 
 
 def build_leave_route(

@@ -22,13 +22,13 @@ class WorkerActivity:
         is_ephemeral: Whether the node is an ephemeral non-voter. Other nodes never exit.
         has_leader: Whether it is in contact with a leader.
         has_jobs: Whether it holds a claim. Offline self-play does not count.
-        has_sole_replicas: Whether a required file may exist only on this node.
+        has_files_at_risk: Whether a required file would be lost with this node's disk.
     """
 
     is_ephemeral: bool
     has_leader: bool
     has_jobs: bool
-    has_sole_replicas: bool
+    has_files_at_risk: bool
 
 
 class SpendingBackstop:
@@ -54,7 +54,7 @@ class SpendingBackstop:
         leaderless_s = self._settings.exit_without_leader_s
         if 0 < leaderless_s <= now - self._leader_at:
             return f"no leader for {format_duration(leaderless_s)} (worker.exit_without_leader_s)"
-        if 0 < idle_s <= now - self.busy_at and not activity.has_sole_replicas:
+        if 0 < idle_s <= now - self.busy_at and not activity.has_files_at_risk:
             return f"idle for {format_duration(idle_s)} (worker.exit_when_idle_s)"
         return None
 
@@ -93,5 +93,5 @@ class BackstopService(Service):
             is_ephemeral=is_ephemeral and not node.identity.votes,
             has_leader=node.replica.leader_id is not None,
             has_jobs=bool(self._worker.claims()),
-            has_sole_replicas=bool(self._replication.scanner.sole_copies.get(node.me)),
+            has_files_at_risk=bool(self._replication.scanner.count_files_at_risk()),
         )

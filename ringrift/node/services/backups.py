@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import TypeVar
 
@@ -46,6 +47,10 @@ class Backups(Service):
         at = self._service.view().last_success_at
         age_s = None if at is None else max(0.0, self._node.clock.wall_ms() / 1000 - at)
         return replace(report, backup=BackupReport(age_s, self._node.settings.backup.interval_s))
+
+    def list_offsite_files(self) -> AbstractSet[str]:
+        """Return the files in this node's backup, if that outlives the machine."""
+        return frozenset() if self._service is None else self._service.list_offsite_files()
 
     def recovery_is_pending(self) -> bool:
         """Return whether any live node may still recover a lost file from its backup."""

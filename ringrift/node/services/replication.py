@@ -9,6 +9,7 @@ from pathlib import Path
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.disk_budget import DiskBudget, describe_disk_use
+from ringrift.node.data.keeper import KEEP_TOPIC, Keeper, KeeperClient
 from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import MAX_SCAN_INTERVAL_S, Replication, Retention
 from ringrift.node.health.observed import Observation
@@ -46,8 +47,13 @@ class ReplicationService(Service):
             blocking=node.bulk,
             bytes_per_s=node.settings.peers.copy_bytes_per_s,
             wakeup=node.activity.watch(),
+            confirm=KeeperClient(node.queries, node.state, node.clock).confirm_drain,
             statuses=lambda: node.gossip.member_statuses(),
+            backed_up=backups.list_offsite_files,
         )
+        is_stopping = node.exit.requested.is_set
+        keeper = Keeper(node.me, node.state, node.blobs, is_stopping, node.clock, node.bulk)
+        node.queries.register(KEEP_TOPIC, keeper.serve)
         interval_s = node.settings.node.eviction_interval_s
         self._download_budget: DiskBudget | None = None
         self._retention = Retention(
@@ -68,7 +74,7 @@ class ReplicationService(Service):
     def add_to_status(self, observed: Observation) -> Observation:
         return dataclasses.replace(
             observed,
-            sole_replicas=self.scanner.sole_copies,
+            files_at_risk=self.scanner.files_at_risk,
             drained=self.scanner.drained,
             replicas=self.scanner.replicas,
         )

@@ -119,7 +119,7 @@ class ReportService(Service):
             ),
             files=files,
             file_bytes=file_bytes,
-            sole_files=self._replication.sole_copies.get(node.me, 0) if is_counted else None,
+            sole_files=self._replication.count_files_at_risk() if is_counted else None,
             settings=list_changed_settings(node.settings),
         )
         return r.encode_report(details)

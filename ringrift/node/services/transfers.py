@@ -1,14 +1,17 @@
 """Move files between this node and its peers."""
 
 from collections.abc import Awaitable, Callable
+from collections.abc import Set as AbstractSet
+from functools import partial
 from pathlib import Path
 
 from ringrift.node.context import NodeContext, create_rng
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.fetch import Fetcher
+from ringrift.node.data.keeper import KeeperClient
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher, Target, rank_upload_targets
-from ringrift.node.data.stranded import StrandedData, StrandedReporter
+from ringrift.node.data.stranded import StrandedData, StrandedReporter, mark_unchecked
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.peers import Peers
 from ringrift.node.worker.workspace import fetch_without_peers, list_claim_directories
@@ -28,7 +31,12 @@ class Transfers:
     async def publish(self, sha256: str) -> None:
         """Upload a new file before it is registered, unless peers can safely fetch it later."""
 
-    async def evacuate(self, stop_jobs: Callable[[], Awaitable[None]]) -> StrandedData:
+    async def start(self) -> None:
+        """Record that the node's disk is in use, until `evacuate` finds otherwise."""
+
+    async def evacuate(
+        self, stop_jobs: Callable[[], Awaitable[None]], backed_up: Callable[[], AbstractSet[str]]
+    ) -> StrandedData:
         """Stop jobs, upload files that have no other replica, and return the data that remains."""
         await stop_jobs()
         return StrandedData()
@@ -74,7 +82,12 @@ class PeerTransfers(Transfers):
         if may_vanish or peers.reachability != "reachable":
             await self.pusher.push(sha256, required=lambda: not peers.reach().inbound)
 
-    async def evacuate(self, stop_jobs: Callable[[], Awaitable[None]]) -> StrandedData:
+    async def start(self) -> None:
+        await self._node.blocking(partial(mark_unchecked, self._node.paths.data))
+
+    async def evacuate(
+        self, stop_jobs: Callable[[], Awaitable[None]], backed_up: Callable[[], AbstractSet[str]]
+    ) -> StrandedData:
         node = self._node
         peers = self._peers
         await peers.router.announce_shutdown()
@@ -85,6 +98,9 @@ class PeerTransfers(Transfers):
             propose=node.propose,
             may_vanish=node.settings.node.ephemeral or not peers.is_voter(),
             running=self._list_running_peers,
+            full=node.find_full_disks,
+            backed_up=backed_up,
+            confirm=KeeperClient(node.queries, node.state, node.clock).confirm_stop,
             voter_stopped=lambda: not peers.router.stopped_peers.isdisjoint(node.replica.voters),
             has_leader=lambda: node.replica.leader_id is not None,
             unregistered=self._list_unregistered_shards,

@@ -122,7 +122,7 @@ def _draw_facts(
         sole: Content = ""
         if detail.sole_files is not None and len(data.nodes) > 1:
             sole = (
-                warn(f"{detail.sole_files:,} only here")
+                warn(f"{detail.sole_files:,} at risk")
                 if detail.sole_files
                 else good("all replicated")
             )

@@ -473,6 +473,20 @@ FILES_UNAVAILABLE = ProblemKind(
     report_after_s=TRANSIENT_S,
     check="replicas",
 )
+FILES_LOST = ProblemKind(
+    "files_lost",
+    "problem",
+    "some files are lost",
+    "No member holds a shard or current model that the cluster needs. It clears when the files "
+    "return, or when the games are retired or dropped and the models replaced.",
+    effect="training continues without them",
+    fix=(
+        FixStep("Copy `blobs/` from a former member's disk into a node's data directory"),
+        FixStep("Or set backup.to on a node, which then recovers the files from that backup"),
+    ),
+    report_after_s=TRANSIENT_S,
+    check="replicas",
+)
 BACKUP_FAILED = _local(
     "backup_failed",
     "warning",

@@ -54,6 +54,7 @@ from ringrift.wire.views.models import (
     VerdictView,
 )
 from ringrift.wire.views.nodes import (
+    FilesAtRiskView,
     GpuView,
     JoinRequestView,
     MemberView,
@@ -105,6 +106,7 @@ __all__ = [
     "EventsView",
     "FeedbackName",
     "FeedbackView",
+    "FilesAtRiskView",
     "FixStep",
     "GainView",
     "GameStatsView",

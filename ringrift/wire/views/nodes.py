@@ -30,6 +30,20 @@ class GpuView(View, frozen=True):
     idle_reason: str | None = None
 
 
+class FilesAtRiskView(View, frozen=True):
+    """The required files that would be lost with a node's disk.
+
+    Attributes:
+        count: The number of its files without a copy on a durable node that is staying.
+        examples: The kind and abbreviated hash of the first few.
+        obstacle: How to make room for them, or None if another node can take them.
+    """
+
+    count: int
+    examples: tuple[str, ...]
+    obstacle: str | None
+
+
 class NodeView(View, frozen=True):
     """A node's desired state and, while it is alive, its latest metrics.
 
@@ -38,7 +52,7 @@ class NodeView(View, frozen=True):
         name: The node's name.
         votes: Whether it is currently a Raft voter.
         items: The number of work items that it has claimed.
-        mode: The node's drain status.
+        mode: The node's drain status. A drained node has no jobs and no files at risk.
         restart_generation: The number of restarts requested.
         alive: Whether it is alive, or None if unknown.
         age_s: Seconds since its current boot registered with the cluster.
@@ -77,6 +91,7 @@ class NodeView(View, frozen=True):
         format_held: Whether it holds the state format, or None if unknown.
         provider: The name of its hosting provider.
         cost_per_hour: Its price in US dollars.
+        files_at_risk: The files that would be lost with its disk, if any are known.
     """
 
     id: str
@@ -122,6 +137,7 @@ class NodeView(View, frozen=True):
     format_held: bool | None = None
     provider: str | None = None
     cost_per_hour: float | None = None
+    files_at_risk: FilesAtRiskView | None = None
 
 
 class PeerView(View, frozen=True, omit_defaults=True):

@@ -24,6 +24,9 @@ class ReplicasView(View, frozen=True):
         fewest: The lowest replica count of any required file, or None if there are no files.
         under_replicated: The number of files with fewer than `wanted` replicas.
         unavailable: The number of files with no reachable replica.
+        lost: The number of shards and current models that no member holds.
+        not_backed_up: The number of files that are not in a backup which this node writes to S3
+            or to a network file system.
     """
 
     files: int
@@ -31,6 +34,8 @@ class ReplicasView(View, frozen=True):
     fewest: int | None
     under_replicated: int
     unavailable: int
+    lost: int | None = None
+    not_backed_up: int | None = None
 
 
 class BackupAgeView(View, frozen=True):

@@ -25,7 +25,7 @@ from ringrift.present.model_index import NO_MODELS
 from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
-from ringrift.wire.views import GpuView, LoopView, ProgressView, StatusView
+from ringrift.wire.views import FilesAtRiskView, GpuView, LoopView, ProgressView, StatusView
 from tests.support.node.api.views import make_observation, make_status
 from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, training
 
@@ -53,19 +53,20 @@ def test_member_view_warns_about_sole_signer_and_sole_replicas() -> None:
     for node, signs in (("n", True), ("m", False)):
         report = replace(make_boot(), signs=signs)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=report))
-    observation = dataclasses.replace(make_observation(), sole_replicas={"n": 3, "m": 1})
+    at_risk = {"n": FilesAtRiskView(3, ("shard 1",), None), "m": FilesAtRiskView(1, ("a",), "wait")}
+    observation = dataclasses.replace(make_observation(), files_at_risk=at_risk)
     warnings = {member.id: member.warnings for member in make_status(ledger, observation).members}
     assert [warning.partition(".")[0] for warning in warnings["n"]] == [
         "Only this node can sign certificates",
-        "3 required files are stored only on this node",
+        "This node has the only safe copy of 3 files (shard 1, ",
     ]
-    assert warnings["m"] == ("1 required file is stored only on this node.",)
+    assert warnings["m"][0].endswith("1 file (a), and no other node can take over. First wait.")
 
 
 def test_node_with_sole_replicas_remains_draining() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
-    for drained, mode in ((None, "drained"), (frozenset(), "draining"), ({"n"}, "drained")):
+    for drained, mode in ((frozenset(), "draining"), ({"n"}, "drained")):
         status = make_status(ledger, dataclasses.replace(make_observation(), drained=drained))
         assert (status.nodes[0].mode, status.members[0].mode) == (mode, mode)
 
@@ -94,9 +95,10 @@ def test_node_is_drained_after_its_last_claim_ends() -> None:
     item = ledger.add()
     claim = ledger.claim().claim
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
-    assert make_status(ledger).nodes[0].mode == "draining"
+    observation = dataclasses.replace(make_observation(), drained={"n"})
+    assert make_status(ledger, observation).nodes[0].mode == "draining"
     ledger.do(c.ReturnWork(item=item, claim=claim, reason="the node drains"))
-    assert make_status(ledger).nodes[0].mode == "drained"
+    assert make_status(ledger, observation).nodes[0].mode == "drained"
 
 
 def get_stages(

@@ -26,7 +26,7 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.worker.workspace import publish_locally
 from tests.support.blocking import run_inline
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.data.replication import EMPTY, Fleet
+from tests.support.node.data.replication import EMPTY, Fleet, confirm_all
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
@@ -50,7 +50,7 @@ def test_three_nodes_keep_exactly_two_replicas() -> None:
         assert sum(sha(number) in disk for disk in fleet.disks.values()) == 2
     scan = fleet.scan("n")
     assert scan.files["shard"] == 30
-    assert (scan.under_replicated.total(), scan.sole_copies) == (0, {})
+    assert (scan.under_replicated.total(), fleet.scan_departures().summarize()) == (0, {})
 
 
 def test_five_nodes_keep_three_replicas_excluding_ephemeral_nodes() -> None:
@@ -122,16 +122,17 @@ def test_training_nodes_are_preferred_for_replicas() -> None:
     assert len(fleet.disks["a"]) == 10 and not fleet.disks["b"]
 
 
-def test_scan_reports_sole_copies_and_unavailable_files() -> None:
+def test_scan_reports_unavailable_and_lost_files() -> None:
     fleet = Fleet(["a", "b"])
     fleet.add_shard("a", 1)
     scan = fleet.scan("n")
-    assert (scan.sole_copies, scan.unavailable) == ({"a": 1}, {})
+    assert (scan.lost, scan.unavailable) == ([], {})
     unreachable = frozenset({"a"})
     scan = fleet.scan("n", unreachable)
     assert (scan.fetch, scan.unavailable) == ([], {"shard": 1})
     fleet.ledger.do(c.RevokeMember(member="a", by="n"))
-    assert fleet.scan("n", unreachable).unavailable == {}  # A revoked node cannot return.
+    scan = fleet.scan("n", unreachable)  # A revoked node cannot return.
+    assert ([file.sha256 for file in scan.lost], scan.unavailable) == ([sha(1)], {})
 
 
 @pytest.mark.extended
@@ -195,7 +196,7 @@ async def test_optimizer_state_that_a_scan_missed_is_not_obsolete(
 
     loop = Replication(
         "n", lambda: ledger.state, BlobStore(tmp_path), lambda: EMPTY, lambda: EMPTY, fetch,
-        publish_locally, propose, VirtualClock(), run_inline, 1_000, Wakeup(),
+        publish_locally, propose, VirtualClock(), run_inline, 1_000, Wakeup(), confirm_all,
     )  # fmt: skip
     for number in range(10, 14):
         model = ledger.publish(number, state=sha(100 + number))
@@ -242,7 +243,7 @@ async def test_replication_fetches_reports_and_repairs_files(
     loop = Replication(
         "m", lambda: ledger.state, local, lambda: EMPTY,
         lambda: EMPTY if has_space else {"m"}, fetch,
-        publish_locally, propose, VirtualClock(), run_inline, 1_000, wakeup,
+        publish_locally, propose, VirtualClock(), run_inline, 1_000, wakeup, confirm_all,
     )  # fmt: skip
     record = LoopRecord()
 

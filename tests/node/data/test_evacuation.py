@@ -13,14 +13,14 @@ from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.push import rank_upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.replication import Replication
-from ringrift.node.data.stranded import StrandedData, StrandedReporter
+from ringrift.node.data.stranded import StrandedData, StrandedReporter, read_report
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from tests.support.blocking import run_inline
 from tests.support.node.data.blob_cluster import put_blob
-from tests.support.node.data.replication import Fleet
+from tests.support.node.data.replication import Fleet, confirm_all
 from tests.support.node.state.cluster import sha, shard
 from tests.support.node.virtual_clock import VirtualClock
 
@@ -37,6 +37,8 @@ class Worker:
         self.state, self.clock = lambda: self.fleet.ledger.state, VirtualClock()
         self.running, self.upload_s, self.record = {"n"}, 1.0, LoopRecord()
         self.receipts = UploadReceipts("n", self.state, self.propose, self.clock)
+        self.backed_up = set[str]()
+        self.confirm = confirm_all
         self.shard = self.add_shard(b"games")
 
     def add_shard(self, data: bytes) -> str:
@@ -54,8 +56,8 @@ class Worker:
     async def propose(self, command: c.Command) -> object:
         return self.fleet.ledger.apply(command)
 
-    def targets(self) -> list[str]:
-        return list(self.running)
+    def targets(self) -> list[tuple[str, None]]:
+        return [(node, None) for node in self.running]
 
     async def try_push(self, sha256: str) -> bool:
         await trio.sleep(self.upload_s)
@@ -72,6 +74,9 @@ class Worker:
             propose=self.propose,
             may_vanish=may_vanish,
             running=lambda: self.running,
+            full=frozenset,
+            backed_up=lambda: self.backed_up,
+            confirm=self.confirm,
             voter_stopped=lambda: voter_stopped,
             has_leader=lambda: True,
             unregistered=lambda: tuple(self.data.glob("*.shard")),
@@ -94,6 +99,7 @@ class Worker:
             run_inline,
             1e9,
             Wakeup(),
+            confirm_all,
             statuses,
         )
         with trio.move_on_after(seconds):
@@ -125,7 +131,7 @@ async def test_old_and_last_minute_files_are_uploaded_and_recorded(
     assert worker.voter_has_everything() and trio.current_time() < 5
 
 
-@pytest.mark.parametrize("holder", ["ephemeral", "firewalled", "stopping"])
+@pytest.mark.parametrize("holder", ["ephemeral", "firewalled", "stopping", "draining"])
 async def test_unsafe_replicas_do_not_prevent_an_upload(
     worker: Worker, autojump_clock: MockClock, holder: str
 ) -> None:
@@ -133,9 +139,10 @@ async def test_unsafe_replicas_do_not_prevent_an_upload(
         holder, ephemeral=holder == "ephemeral", reach=Reach(inbound=holder != "firewalled")
     )
     worker.running |= {holder} - {"stopping"}
+    worker.fleet.drain(*{holder} & {"draining"})
     await worker.propose(c.ReportFiles(node=holder, has=(worker.shard,)))
     targets = rank_upload_targets(worker.state(), "w", worker.running, lambda node: [(node, 1)])
-    assert targets == [("n", ("n", 1))]
+    assert targets[0] == ("n", ("n", 1)) and len(targets) == 1 + (holder == "draining")
     assert not await worker.stop()
     assert worker.voter_has_everything()
 
@@ -144,9 +151,29 @@ async def test_replicated_files_do_not_delay_shutdown(
     worker: Worker, autojump_clock: MockClock
 ) -> None:
     await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
-    worker.running.clear()
     assert not await worker.stop()
     assert trio.current_time() == 0
+
+
+@pytest.mark.parametrize("doubt", ["stopped", "draining", "unconfirmed"])
+async def test_replica_on_a_node_that_may_not_stay_is_stranded_unless_backed_up(
+    worker: Worker, autojump_clock: MockClock, doubt: str
+) -> None:
+    async def confirm_none(node, keepers) -> set[str]:
+        return set()
+
+    await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
+    if doubt == "stopped":
+        worker.running.clear()
+    elif doubt == "draining":
+        worker.fleet.drain("n")
+    else:
+        worker.confirm = confirm_none
+    assert await worker.stop(may_vanish=False)
+    assert worker.reported() == [worker.shard]
+    worker.backed_up = {worker.shard}
+    assert not await worker.stop(may_vanish=False)
+    assert read_report(worker.data) is None
 
 
 @pytest.mark.parametrize("options", [{"voter_stopped": True}, {"may_vanish": False}])
@@ -198,7 +225,7 @@ async def test_replica_on_a_node_without_contact_is_not_counted(
     assert "unknown" in worker.record.reason
     assert (
         await worker.replicate(1, lambda: {"n": MemberStatus("unknown", 60.0, boot=1)})
-    ).sole_copies == {"w": 1}
+    ).count_files_at_risk() == 1
 
 
 def test_departed_holders_do_not_hide_a_new_replica() -> None:

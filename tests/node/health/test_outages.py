@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from ringrift.cli import health as command
 from ringrift.node.health.host import cpu_percent
+from ringrift.node.health.problems import find_problems
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
+from ringrift.node.health.scan import Scan
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Member, Reach
 from ringrift.node.state.state import ClusterState
@@ -19,9 +21,10 @@ from ringrift.tui.panels.configs import STAGES, get_stage_age
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.join import Place
-from ringrift.wire.views import JoinRequestView, StatusView
+from ringrift.wire.views import JoinRequestView, ReplicasView, StatusView
 from tests.support import dashboard
 from tests.support.node.health.monitor import HEALTHY, NODES, Monitor
+from tests.support.node.health.observations import cluster, observed
 
 
 def exit_code(status: StatusView) -> object:
@@ -238,3 +241,10 @@ def test_approval_names_the_member_that_a_machine_replaces(name, address, dead, 
     assert (
         re.findall("`ringrift operator (.*?)`", "".join(it.message for it in warnings)) == commands
     )
+
+
+@pytest.mark.parametrize("lost", [0, 2])
+def test_files_that_no_member_holds_are_reported_as_lost(lost: int) -> None:
+    seen = observed(replicas=ReplicasView(9, 2, 0, lost, 0, lost=lost))
+    problems = find_problems(Scan(cluster("a", "b").state, seen))
+    assert ("files_lost" in {problem.kind for problem in problems}) == bool(lost)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.leaving import LeaveContext, plan_leave
 from ringrift.node.state import commands as c
+from ringrift.wire.views import FilesAtRiskView
 from tests.support.node.health.monitor import Monitor
 
 
@@ -21,8 +22,9 @@ def monitor() -> Monitor:
     return monitor
 
 
-def plan(monitor, member, *, me="n", down="", drained="", files=0):
-    context = LeaveContext(me, monitor.ledger.state, set(down), set(drained), {member: files})
+def plan(monitor, member, *, me="n", down="", drained="", files=None):
+    at_risk = {} if files is None else {member: files}
+    context = LeaveContext(me, monitor.ledger.state, set(down), set(drained), at_risk)
     return plan_leave(context, member)[1]
 
 
@@ -40,10 +42,31 @@ def test_voter_is_drained_then_demoted_then_revoked(monitor):
     assert plan(monitor, "a", drained="a") == c.RevokeMember(member="a", by="n")
 
 
-def test_stopped_node_leaves_unless_it_has_the_only_replica(monitor):
-    assert isinstance(plan(monitor, "x", down="x"), c.RevokeMember)
+def test_stopped_node_is_revoked_only_once_it_is_drained(monitor):
+    assert isinstance(plan(monitor, "x", down="x"), c.SetNodeMode)
+    assert isinstance(plan(monitor, "x", down="x", drained="x"), c.RevokeMember)
+
+
+@pytest.mark.parametrize(
+    ("down", "obstacle", "advice"), [("x", None, "start its node"), ("", "undrain a", "undrain a")]
+)
+def test_member_whose_files_cannot_move_is_refused(monitor, down, obstacle, advice):
+    assert plan(monitor, "x", files=FilesAtRiskView(1, ("shard 12",), None)) is not None
+    with pytest.raises(RequestError, match=f"shard 12.*{advice}") as raised:
+        plan(monitor, "x", down=down, files=FilesAtRiskView(1, ("shard 12",), obstacle))
+    assert raised.value.status == 409
+
+
+def test_drained_member_with_new_files_at_risk_is_not_revoked(monitor):
     with pytest.raises(RequestError):
-        plan(monitor, "x", down="x", files=1)
+        plan(monitor, "x", drained="x", files=FilesAtRiskView(1, ("shard 12",), None))
+
+
+def test_signers_cannot_all_leave_together(monitor):
+    for node in "nb":
+        monitor.ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
+    with pytest.raises(RequestError, match="undrain"):
+        plan(monitor, "a", drained="a")
 
 
 def test_voter_that_the_quorum_needs_is_refused(monitor):

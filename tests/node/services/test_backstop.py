@@ -6,7 +6,7 @@ from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.services.backstop import SpendingBackstop, WorkerActivity
 
 SETTINGS = WorkerSettings(exit_when_idle_s=100, exit_without_leader_s=300)
-IDLE = {"is_ephemeral": True, "has_leader": True, "has_jobs": False, "has_sole_replicas": False}
+IDLE = {"is_ephemeral": True, "has_leader": True, "has_jobs": False, "has_files_at_risk": False}
 
 
 def find_exit_time(*phases: tuple[int, dict], settings: WorkerSettings = SETTINGS) -> int | None:
@@ -25,8 +25,8 @@ def find_exit_time(*phases: tuple[int, dict], settings: WorkerSettings = SETTING
     [
         ([(999, {})], 100),
         ([(99, {}), (1, {"has_jobs": True}), (999, {})], 200),
-        ([(500, {"has_sole_replicas": True}), (999, {})], 501),
-        ([(999, {"has_leader": False, "has_sole_replicas": True})], 300),
+        ([(500, {"has_files_at_risk": True}), (999, {})], 501),
+        ([(999, {"has_leader": False, "has_files_at_risk": True})], 300),
         ([(299, {"has_leader": False}), (999, {})], 399),
         (
             [(999, {"is_ephemeral": False}), (999, {"is_ephemeral": False, "has_leader": False})],

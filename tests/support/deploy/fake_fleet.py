@@ -18,7 +18,16 @@ from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
 from ringrift.wire import certificates
-from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView, StatusView, WorkView
+from ringrift.wire.views import (
+    CircuitView,
+    FilesAtRiskView,
+    GpuView,
+    LoopView,
+    MemberView,
+    ReplicasView,
+    StatusView,
+    WorkView,
+)
 from tests.support import dashboard
 
 CATCH_UP_S = 2.0
@@ -102,6 +111,7 @@ class FakeHost:
     """The time at which gossip reports that the node is running again."""
     mode: str = "active"
     sole_files: int = 0
+    not_backed_up: int = 0
     kinds: tuple[str, ...] = KINDS
     """The kinds of jobs that it runs unless it is a voter."""
     build: str = "default"
@@ -238,9 +248,6 @@ class FakeHost:
 
     def enable_linger(self) -> None:
         self.needs_linger = False
-
-    def count_sole_files(self) -> int:
-        return self.sole_files
 
     def report_fleet(self, report: dict) -> None:
         if not self.responds:
@@ -504,6 +511,7 @@ class World:
             circuits=(CircuitView("training:hex8_2p", "open", 1, 0, 0, "KeyError"),) * is_failing,
             readiness=readiness if leader else "no_leader",
             active_format=self.format,
+            replicas=ReplicasView(9, 2, 2, 0, 0, lost=0, not_backed_up=viewer.not_backed_up),
             supported_format=viewer.installed[viewer.running].newest_format,
         )
 
@@ -554,7 +562,8 @@ class World:
         return bool(host.running) or self.time < host.stopped_at + GOSSIP_DELAY_S
 
     def _describe_node(self, host: FakeHost):
-        is_drained = host.mode == "draining" and (host.running or not host.sole_files)
+        is_drained = host.mode == "draining" and not host.sole_files
+        at_risk = FilesAtRiskView(host.sole_files, (), None) if host.sole_files else None
         return replace(
             dashboard.NODE,
             id=host.node_id,
@@ -564,9 +573,10 @@ class World:
             alive=self._is_alive(host),
             age_s=self.time - host.started_at,
             kinds=() if host.role == "voter" else host.kinds,
-            items=int(bool(host.running) and host.role != "voter"),
+            items=int(bool(host.running) and host.role != "voter" and host.mode == "active"),
             cards=(GpuView(host.gpu, None, None, None),) if host.gpu else (),
             mode="drained" if is_drained else host.mode,
+            files_at_risk=at_risk,
         )
 
     def _describe_member(self, host: FakeHost) -> MemberView:

@@ -1,5 +1,8 @@
 """Decide which files a complete backup must contain."""
 
+from collections.abc import Iterable
+
+from ringrift.node.state.files import NeededFile
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import list_holders
 
@@ -10,15 +13,16 @@ def list_required_files(state: ClusterState) -> set[str]:
     A rollback or manual promotion makes older models needed again, but retention may already have
     deleted their files. The cluster runs without them, so they are copied only if they exist.
     """
+    files = list(state.needed_files())
+    held = (file for file in files if state.has_reachable_holder(file.holders, frozenset()))
+    return {file.sha256 for file in (*select_essential_files(state, files), *held)}
+
+
+def select_essential_files(state: ClusterState, files: Iterable[NeededFile]) -> list[NeededFile]:
+    """Return the shards, and the models that hold a title or play self-play games."""
     active = {
         sha256
         for row in state.configs.rows.values()
         for sha256 in (*list_holders(state.configs, row.name), row.generator, row.cpu_generator)
     }
-    return {
-        file.sha256
-        for file in state.needed_files()
-        if file.kind == "shard"
-        or file.sha256 in active
-        or state.has_reachable_holder(file.holders, frozenset())
-    }
+    return [file for file in files if file.kind == "shard" or file.sha256 in active]

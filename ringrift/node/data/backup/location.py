@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import unquote
 
+import psutil
+
 from ringrift.base.paths import expand_home
 from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.repository import Repository
@@ -14,6 +16,7 @@ from ringrift.node.runtime.settings import BackupSettings
 from ringrift.wire.proxy import Proxy
 
 S3 = "s3://"
+NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "smbfs", "lustre", "ceph", "gpfs", "beegfs")
 _BUCKET = re.compile(r"[\w.-]+(/.*)?", re.ASCII)
 _INSIDE_BACKUP = re.compile(
     r"(?P<root>.*[^/])/(snapshots(/(?P<snapshot>[^/]+\.snap))?|manifests|files(/[0-9a-f]{2})?)"
@@ -35,6 +38,17 @@ def normalize(location: str) -> str:
         return str(Path(expand_home(location)))
     except OSError as error:
         raise BackupUsageError(f"Unknown home directory in {location!r}") from error
+
+
+def is_offsite(location: str) -> bool:
+    """Return whether a destination outlives this machine's disks. Performs blocking I/O."""
+    location = normalize(location)
+    if location.startswith(S3):
+        return True
+    path = Path(os.path.realpath(location))
+    mounts = [it for it in psutil.disk_partitions(all=True) if path.is_relative_to(it.mountpoint)]
+    mounts.sort(key=lambda mount: len(mount.mountpoint))
+    return bool(mounts) and mounts[-1].fstype in NETWORK_FILE_SYSTEMS
 
 
 def open_destination(

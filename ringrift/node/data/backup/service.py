@@ -1,6 +1,7 @@
 """Schedule backups, report their status and serve the `/backup` route."""
 
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 
 import structlog
@@ -10,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.base.format import plural
-from ringrift.node.data.backup.location import normalize
+from ringrift.node.data.backup.location import is_offsite, normalize
 from ringrift.node.data.backup.policy import DAY_S
 from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
 from ringrift.node.data.backup.store import BackupError
@@ -69,6 +70,12 @@ class BackupService:
         self._progress: Progress | None = None
         self._figures: dict[str, MetricValue] = {}
         self._damaged_at: float | None = None
+        self._is_offsite = False
+
+    def list_offsite_files(self) -> AbstractSet[str]:
+        """Return the files in the backup, if it works and outlives this machine."""
+        is_usable = self._is_offsite and self._view.state in ("ok", "incomplete")
+        return self._writer.stored if is_usable else frozenset()
 
     def view(self) -> BackupView:
         """Return the status, including the progress of a running backup."""
@@ -161,6 +168,7 @@ class BackupService:
             return "failed", f"This node's state cannot be trusted: {reason}"
         receipt = await self._writer.run(request, progress)
         assert receipt.snapshot is not None
+        self._is_offsite = await self._writer.blocking(lambda: is_offsite(receipt.location))
         self._record_success(receipt)
         self._figures |= {"files": progress.stored, "index": receipt.snapshot.entry}
         stored = (

@@ -6,6 +6,7 @@ are still waiting to be uploaded.
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -98,6 +99,11 @@ class BackupWriter:
 
     def __post_init__(self) -> None:
         self._scrubber = Scrubber(self.blobs, self.settings.verify_bytes)
+
+    @property
+    def stored(self) -> AbstractSet[str]:
+        """The needed files that were intact at the destination after the latest run."""
+        return self._stored
 
     async def run(self, request: BackupRequest | None, progress: Progress) -> Receipt:
         """Run one backup; `request` is None for a scheduled run.

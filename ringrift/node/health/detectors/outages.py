@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from ringrift.base.format import inflect
+from ringrift.base.format import inflect, plural
 from ringrift.base.quorum import count_quorum
 from ringrift.node.health.detectors.tailscale import Outage, explain_outage
 from ringrift.node.health.names import join_names
@@ -17,7 +17,9 @@ FLAP_COUNT = 3
 
 
 def detect(scan: Scan) -> Iterator[ProblemView]:
-    """Yield the outages of permanent nodes, and the files that ephemeral nodes took with them."""
+    """Yield the outages of permanent nodes, and the files that other nodes took with them."""
+    if (replicas := scan.observed.replicas) is not None and replicas.lost:
+        yield kinds.FILES_LOST.build(f"no member holds {plural(replicas.lost, 'needed file')}")
     for row in scan.missing_nodes:
         yield _describe_outage(scan, row)
     if not scan.missing_nodes:

@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from ringrift.node.data.departure import DepartureRule, DepartureScan
 from ringrift.node.data.placement import (
     ReplicaPlacement,
     ReplicaScan,
@@ -11,6 +12,10 @@ from ringrift.node.state.members import Reach
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
 
 EMPTY = frozenset[str]()
+
+
+async def confirm_all(node: str, keepers) -> set[str]:
+    return set(keepers)
 
 
 class Fleet:
@@ -51,6 +56,17 @@ class Fleet:
         )
         scan.add_files(state.needed_files())
         return scan
+
+    def scan_departures(self, unreachable=EMPTY, backed_up=EMPTY) -> DepartureScan:
+        state = self.ledger.state
+        rule = DepartureRule.from_state(state, unreachable, self.full, backed_up)
+        scan = DepartureScan(state, rule)
+        scan.add_files(state.needed_files())
+        return scan
+
+    def drain(self, *nodes: str) -> None:
+        for node in nodes:
+            self.ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
 
     def replicate(self, unreachable: frozenset[str] = EMPTY) -> int:
         """Run one replication round on each reachable node. Return the number of copies made."""
