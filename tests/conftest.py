@@ -7,10 +7,12 @@ are derandomized and have no deadline, so failures are reproducible and independ
 On a new machine the workers share the compilation of the kernels, which takes minutes.
 """
 
+import atexit
 import gc
 import inspect
 import os
 import signal
+import tempfile
 import time
 from collections.abc import Generator, Iterator
 from functools import cache
@@ -40,6 +42,11 @@ os.environ["CUDA_VISIBLE_DEVICES"] = ""
 # Tests replace HOME, and must not create data directories beside the developer's own.
 os.environ.pop("XDG_DATA_HOME", None)
 os.environ.pop("SUDO_USER", None)
+
+# `init` and `restore` write root keys there, also in the tests that keep HOME.
+_CONFIG_HOME = tempfile.TemporaryDirectory(prefix="rr-config-")
+os.environ["XDG_CONFIG_HOME"] = _CONFIG_HOME.name
+atexit.register(_CONFIG_HOME.cleanup)
 
 # The default renderer spends 0.1 s on highlighting each traceback.
 structlog.configure(

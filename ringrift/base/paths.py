@@ -74,6 +74,15 @@ def find_xdg_directory(variable: str) -> Path | None:
     return directory if directory.is_absolute() else None
 
 
+def find_config_directory() -> Path:
+    """Return ringrift's directory for private files that must outlast a node's data.
+
+    Raises:
+        RuntimeError: The home directory is unknown, and `XDG_CONFIG_HOME` is not set.
+    """
+    return (find_xdg_directory("XDG_CONFIG_HOME") or Path.home() / ".config") / "ringrift"
+
+
 def list_data_roots(home: Path | None = None) -> list[Path]:
     """Return the parents of default data directories. New directories belong in the last one.
 

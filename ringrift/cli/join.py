@@ -19,8 +19,6 @@ from ringrift.cli.shared.paths import NameOrPath
 from ringrift.ops.join_token import TERMINAL_HINT, TokenSource
 from ringrift.wire.join import Timing
 
-ROOT_FILE = "ringrift-root.pem"
-
 Name = Annotated[str | None, Parameter(help="Name of this member. Default: the host name.")]
 
 
@@ -31,9 +29,12 @@ def init(
         Timing, Parameter(help="Network latency class, which determines all timeouts.")
     ] = "lan",
     root: Annotated[
-        Path,
-        Parameter(help="Where to write the root key. Move it away once the voters have joined."),
-    ] = Path(ROOT_FILE),
+        Path | None,
+        Parameter(
+            help="Where to write the root key. Move it away once the voters have joined. "
+            "Default: a new file in ~/.config/ringrift."
+        ),
+    ] = None,
     profile: NodeProfile = None,
     data: DataDirectory = None,
     as_json: AsJson = False,

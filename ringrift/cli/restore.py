@@ -2,6 +2,7 @@
 
 ringrift operator snapshot restore cluster.snap --root ringrift-root.pem --data ~/restored
 ringrift restore /mnt/backup --list
+ringrift restore /mnt/backup
 ringrift restore /mnt/backup --root ringrift-root.pem --data /srv/ringrift
 """
 
@@ -62,8 +63,9 @@ def restore_backup(
 ) -> None:
     """Restore cluster state, games and models from a backup.
 
-    Creates a new cluster with this node as its only voter. Requires --root, unless the backup is
-    from a standalone node. If interrupted, run it again to resume.
+    Creates a new cluster with this node as its only voter. With the root key, from --root or
+    ~/.config/ringrift, the other members can rejoin. Without it, the cluster gets a new root key,
+    and they must join again. If interrupted, run it again to resume.
     """
     if list_only:
         list_snapshots(
@@ -89,9 +91,9 @@ def restore_snapshot(
 ) -> None:
     """Create a new cluster from a saved snapshot, with this node as its only voter.
 
-    The data directory must be empty or belong to a stopped member. An empty directory requires
-    --root, unless the snapshot is from a standalone node. Games and models come from the data
-    directory, from other members, or from the backup that contains FILE.
+    The data directory must be empty or belong to a stopped member. The root key is used as in
+    `ringrift restore`. Games and models come from the data directory, from other members, or from
+    the backup that contains FILE.
     """
     from ringrift.ops.restore import run_snapshot_restore
 

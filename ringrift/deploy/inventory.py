@@ -1,6 +1,8 @@
 """The hosts of a cluster, and the validation of their fields."""
 
 import difflib
+import hashlib
+import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -10,7 +12,7 @@ from typing import Annotated, Final, Literal, cast, get_args
 import msgspec
 
 from ringrift.base.errors import UserError
-from ringrift.base.paths import IsPath, resolve_fields, resolve_path
+from ringrift.base.paths import IsPath, find_config_directory, resolve_fields, resolve_path
 from ringrift.base.text import normalize_keyword
 from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError, redact_settings
@@ -24,7 +26,8 @@ from ringrift.wire.text import escape_controls
 MAX_VOTERS: Final = 7
 MAX_PORT_OFFSET: Final = 50_000
 MAX_ECHOED_CHARS: Final = 80
-DEFAULT_ROOT_KEY: Final = "ringrift-root.pem"
+ADJACENT_ROOT_KEY: Final = "ringrift-root.pem"
+"""A root key with this name beside the inventory is used, if it exists."""
 
 # Neither may start with a hyphen or hold shell syntax, because a ProxyCommand expands them.
 _ADDRESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*")
@@ -120,9 +123,18 @@ def build_inventory(document: Mapping[str, object], file: Path) -> Inventory:
         raise InventoryError("\n".join(errors))
     try:
         resolved = tuple(resolve_fields(host, file) for host in hosts)
-        return Inventory(resolved, timing, Path(resolve_path(root_key, file)))
-    except OSError as error:
+        return Inventory(resolved, timing, _locate_root_key(root_key, file))
+    except (OSError, RuntimeError) as error:
         raise InventoryError(str(error)) from None
+
+
+def _locate_root_key(configured: str | None, file: Path) -> Path:
+    """Return the root key's path. The default is not beside the inventory, often in a checkout."""
+    path = Path(resolve_path(configured or ADJACENT_ROOT_KEY, file))
+    if configured is not None or os.path.lexists(path):
+        return path
+    name = hashlib.sha256(os.fsencode(os.path.realpath(file))).hexdigest()[:12]
+    return find_config_directory() / f"fleet-{name}.pem"
 
 
 def describe_settings(host: HostSpec) -> dict[str, str]:
@@ -150,10 +162,10 @@ def quote(value: object) -> str:
     return repr(value)[:MAX_ECHOED_CHARS]
 
 
-def _read_cluster(table: Table) -> tuple[Timing, str]:
+def _read_cluster(table: Table) -> tuple[Timing, str | None]:
     _reject_unknown(table, ("timing", "root_key"), "cluster.")
     timing = _require_choice("cluster.timing", table.get("timing", "lan"), get_args(Timing))
-    root_key = _require_text("cluster.root_key", table.get("root_key", DEFAULT_ROOT_KEY))
+    root_key = _require_text("cluster.root_key", table["root_key"]) if "root_key" in table else None
     return cast(Timing, timing), root_key
 
 

@@ -2,11 +2,14 @@
 
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from ringrift.base.bounded import MIB
+from ringrift.base.paths import find_config_directory
 from ringrift.base.text import read_text
-from ringrift.base.writing import write_private_file
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.deploy.change import RECONFIGURE
 from ringrift.deploy.enrollment import create_tokens, join_host, renew_hosts
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
@@ -155,7 +158,7 @@ class Deployment:
         check_members(self._fleet, states)
         plan = self._plan(states)
         directory = self._inventory.root_key.parent
-        if _select(plan, Step.SAVE_ROOT_KEY) and not os.access(directory, os.W_OK | os.X_OK):
+        if _select(plan, Step.SAVE_ROOT_KEY) and not _can_write_in(directory):
             raise RefusedRequestError(
                 f"Cannot write the root key to {directory}. Set cluster.root_key to a file in a "
                 "writable directory"
@@ -247,6 +250,7 @@ class Deployment:
         key, path = self._fleet.call(host, "read_root_key"), self._inventory.root_key
         if not os.path.lexists(path):
             try:
+                create_directory(path.parent, 0o700)
                 if exclude := exclude_from_git(path):
                     self._fleet.runtime.log(f"Added {path.name} to {exclude}.")
                 write_private_file(path, key.encode())
@@ -282,6 +286,14 @@ class Deployment:
             if fleet.runtime.now() >= deadline:
                 raise HostError("it has not become a voter; check that its peer port is open")
             fleet.runtime.sleep(POLL_INTERVAL_S)
+
+
+def _can_write_in(directory: Path) -> bool:
+    """Return whether a directory is writable or, for the default one, can be created."""
+    with suppress(RuntimeError):
+        if directory == find_config_directory():
+            directory = next(filter(os.path.lexists, (directory, *directory.parents)))
+    return os.access(directory, os.W_OK | os.X_OK)
 
 
 def _select(plan: Plan, step: Step, among: list[str] | None = None) -> list[str]:

@@ -98,10 +98,7 @@ def destroy_cluster(
     deletes_key = owns_key and not options.keep_data
     summary = _describe_deletion({h: states[h] for h in hosts}, options, "destroy the cluster")
     if deletes_key:
-        summary += (
-            f"\nIt also deletes the root key {root_key}. Backups remain, but restoring one needs "
-            "a copy of that key."
-        )
+        summary += f"\nIt also deletes the root key {root_key}. Backups can be restored without it."
     elif root_key.exists() and not owns_key:
         summary += f"\nIt keeps {root_key}, which does not match any host's root certificate."
     membership = compare_members(fleet.reports, states)

@@ -25,7 +25,7 @@ from ringrift.node.lifecycle.create import (
     require_unused,
 )
 from ringrift.node.lifecycle.recovery import require_identity
-from ringrift.node.lifecycle.root_key import find_root_key, record_root_location
+from ringrift.node.lifecycle.root_key import find_root_key, read_root_location, record_root_location
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -53,6 +53,7 @@ from ringrift.ops.enrollment import (
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import await_starting_node, is_supervised, lock_for_setup
 from ringrift.ops.pairing import Pairing, choose_cluster
+from ringrift.ops.recovery import choose_root_path
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.ops.training_plan import describe_training, read_training_settings
 from ringrift.wire.join import JoinReply, Timing
@@ -65,10 +66,14 @@ def initialize(
     data: Path | None,
     name: str | None,
     timing: Timing,
-    root: Path,
+    root: Path | None,
     reporter: Reporter,
 ) -> dict[str, object]:
-    """Create a cluster, and write its root key to `root`. Return the result for `--json`."""
+    """Create a cluster, and write its root key, by default to a private directory.
+
+    Returns:
+        The result for `--json`.
+    """
     paths = _choose_directory(profile, data, reporter)
     require_no_unfinished_leave(paths)
     effective_profile = _resolve_profile(paths, profile)
@@ -79,7 +84,7 @@ def initialize(
     else:
         if has_joined(paths):
             require_unused(paths)
-        if holds_standalone_node(paths) and find_root_key(paths, root) is None:
+        if root is not None and holds_standalone_node(paths) and not find_root_key(paths, root):
             _require_free_root(root)  # Do not restart the node in vain.
         with lock_for_setup(paths, reporter):
             if name is not None and paths.identity.exists() and not has_joined(paths):
@@ -93,6 +98,7 @@ def initialize(
     options = format_target_options(profile, data)
     pipeline = read_training_settings(paths, _resolve_profile(paths, None))
     reporter.info(describe_training(pipeline, options))
+    root = root or read_root_location(paths)
     reporter.info(_format_init_steps(paths, root, options))
     intent.clear(paths)  # Last, so that a repeated command still names the root key.
     return _describe_member(identity, paths) | {"root": str(root), "configs": pipeline.configs}
@@ -219,7 +225,7 @@ def _describe_member(identity: Identity, paths: NodePaths) -> dict[str, object]:
     return {"member": identity.node_id, "cluster": identity.incarnation, "data": str(paths.data)}
 
 
-def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path) -> str:
+def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path | None) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
     now = dt.datetime.now(dt.UTC)
     saved = find_root_key(paths, root)  # by an interrupted attempt
@@ -259,7 +265,8 @@ def _require_free_root(path: Path) -> None:
         raise UserError(f"{path} exists; choose another file with --root")
 
 
-def _write_root_key(paths: NodePaths, path: Path, pem: bytes) -> None:
+def _write_root_key(paths: NodePaths, path: Path | None, pem: bytes) -> None:
+    path = path or choose_root_path(pem)
     _require_free_root(path)
     intent.record(paths, "init")
     record_root_location(paths, path, pem)

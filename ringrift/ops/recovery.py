@@ -12,17 +12,24 @@ from ringrift.base.bounded import MIB
 from ringrift.base.errors import UserError, as_user_error
 from ringrift.base.quorum import count_quorum
 from ringrift.base.text import read_text
+from ringrift.base.writing import create_directory
 from ringrift.connection import format_target_options
+from ringrift.deploy.root_key import exclude_from_git
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
-from ringrift.node.lifecycle.root_key import authorize_signer, read_root, renew_expired_certificate
+from ringrift.node.lifecycle.root_key import (
+    authorize_signer,
+    get_default_root_path,
+    read_root,
+    renew_expired_certificate,
+)
 from ringrift.node.net import credentials
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import NodePaths, lock_data_directory
 from ringrift.node.state.formats import FormatError
 from ringrift.ops import Reporter
-from ringrift.wire.certificates import Authority, CertificateError
+from ringrift.wire.certificates import Authority, CertificateError, root_fingerprint
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Place, read_rejoin, write_rejoin
 
@@ -161,6 +168,20 @@ def format_next_steps(
             f"\nOn every other member, stop the node and run:\nringrift operator rejoin {rejoin}"
         )
     return text
+
+
+def choose_root_path(pem: bytes) -> Path:
+    """Return the default file for a new root key, and create its directory."""
+    try:
+        path = get_default_root_path(root_fingerprint(read_root(pem).certificate))
+        create_directory(path.parent, 0o700)
+        exclude_from_git(path)  # Some users keep their configuration directory in a repository.
+    except OSError as error:
+        raise UserError(
+            f"The root key cannot be written to {error.filename} ({error.strerror}). Set "
+            "XDG_CONFIG_HOME to a writable directory"
+        ) from error
+    return path
 
 
 def load_root(path: Path) -> Authority:

@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from ringrift.base.errors import UserError
-from ringrift.base.format import plural
+from ringrift.base.format import join_names, plural
+from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import load_proxy
 from ringrift.location.contents import holds_node
@@ -38,18 +39,21 @@ from ringrift.node.lifecycle.restore import (
     restore_files,
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
+from ringrift.node.lifecycle.root_key import encode_root, record_root_location
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.node.state.state import ClusterState
 from ringrift.ops import Reporter
 from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
 from ringrift.ops.enrollment import resolve_node_name
 from ringrift.ops.recovery import (
+    choose_root_path,
     confirm_cluster,
     explain_storage_errors,
     format_next_steps,
     load_root,
     parse_addresses,
 )
+from ringrift.wire.certificates import Authority
 from ringrift.wire.text import printable
 
 
@@ -259,19 +263,43 @@ class _Restore:
                 "this snapshot is from an earlier release, so --root cannot be verified. "
                 "Other members can only rejoin if it is their cluster's root key."
             )
+        if plan.target.new_root is not None:
+            self._announce_new_root(state)
         previous = snapshot.incarnation if plan.target.is_new else node.incarnation
         confirm_cluster(self._request.confirm, previous, self._reporter)
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
         self._fetch_files(state, key)
         lost = self._find_lost_model_files(state)
+        new_root = plan.target.new_root
+        # Save the key first, so that no cluster exists without it.
+        root_file = None if new_root is None else self._save_root(new_root)
         journal, moved = commit(plan, int(time.time() * 1000), lost)
+        if new_root is not None and root_file is not None:
+            record_root_location(paths, root_file, encode_root(new_root))
         for repair in plan.source.repairs:
             self._reporter.warn(repair)
         self.summary.update(repairs=plan.source.repairs)
         if moved is not None:
             self._reporter.info(printable(f"Moved the previous node's files to {moved}."))
         self._report_completion(journal)
+
+    def _announce_new_root(self, state: ClusterState) -> None:
+        members = [row.id for row in state.members.rows.values() if row.revoked is None]
+        self.summary.update(must_join_again=members)
+        self._reporter.info(
+            "Without --root, the restored cluster gets a new root key, and revokes all former "
+            f"members: {join_names(members, len(members))}.\nEach one that still exists must run "
+            "`ringrift leave --force`, and join again."
+        )
+
+    def _save_root(self, root: Authority) -> Path:
+        pem = encode_root(root)
+        path = choose_root_path(pem)
+        write_private_file(path, pem)
+        self.summary.update(root=str(path))
+        self._reporter.info(f"The new root key is in {path}.")
+        return path
 
     def _find_lost_model_files(self, state: ClusterState) -> set[str]:
         """Return the model files that are neither here nor in the backup, and report the models."""
@@ -377,7 +405,7 @@ class _Restore:
                 self._request.profile,
                 self._paths.data,
                 journal.rejoin,
-                replaces_node=self._options.root is not None,
+                replaces_node=len(list(inspect_log(self._paths).state.members.nodes())) > 1,
             )
         )
         self.summary.update(cluster=journal.cluster, rejoin=journal.rejoin)

@@ -21,6 +21,7 @@ from unittest.mock import Mock
 import pytest
 
 from ringrift import builtin
+from ringrift.base.paths import find_config_directory
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.location.join_addresses import load_join_addresses
@@ -319,11 +320,20 @@ def test_init_states_what_will_be_trained(root, profile, count):
 
 
 def test_init_keeps_a_root_key_that_it_did_not_write(root, tmp_path):
-    ringrift("init", "--data", root / "first")
+    ringrift("init", "--data", root / "first", "--root", "ringrift-root.pem")
     key = Path("ringrift-root.pem").read_bytes()
     second = NodePaths(root / "second")
     other = certificates.create_root(dt.datetime.now(dt.UTC))
     pem = certificates.encode_certificates(other.certificate) + certificates.encode_key(other.key)
     record_root_location(second, Path("ringrift-root.pem"), pem)  # It was killed after this step.
-    assert ringrift("init", "--data", second.data).returncode == 2
+    assert ringrift("init", "--data", second.data, "--root", "ringrift-root.pem").returncode == 2
     assert Path("ringrift-root.pem").read_bytes() == key
+
+
+def test_each_cluster_gets_a_private_root_key_outside_the_working_directory(root):
+    results = [ringrift("init", "--data", root / name, "--json").stdout for name in "ab"]
+    keys = {Path(json.loads(result)["root"]) for result in results}
+    assert {(key.parent, key.stat().st_mode & 0o777) for key in keys} == {
+        (find_config_directory(), 0o600)
+    }
+    assert len(keys) == 2 and not list(Path().glob("*.pem"))

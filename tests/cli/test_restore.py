@@ -18,9 +18,12 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.recovery import inspect_log
+from ringrift.node.lifecycle.root_key import find_root_key
+from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.ops.recovery import choose_root_path
 from ringrift.wire import certificates
 from tests.support.cli import ringrift
 from tests.support.node.data.backup_site import Site, cli, damage
@@ -255,15 +258,35 @@ def test_unrelated_directory_is_refused(extra: tuple[str, ...]) -> None:
 
 
 @pytest.mark.extended
-def test_restore_requires_the_matching_root_key(site: Site) -> None:
+def test_restore_rejects_another_clusters_root_key(site: Site) -> None:
     root_key("wrong.pem")
     command = ("restore", "nas", "--at", "127.0.0.1:1", *TARGET)
     run(2, *command, "--root", "wrong.pem")
     add_credentials(site)
-    run(2, *command)
     run(2, *command, "--root", "wrong.pem")
     assert_unfinished()
     run(0, *command, "--root=~/root.pem")
+
+
+@pytest.mark.extended
+def test_restore_without_the_root_key_creates_one_and_revokes_all_members(site: Site) -> None:
+    site.state.members.admit("op", "op", "operator", sha(3))
+    add_credentials(site)
+    result = json.loads(run(0, "restore", "nas", *TARGET, "--json"))
+    assert (sorted(result["must_join_again"]), result["rejoin"]) == (["m", "n", "op"], None)
+    found = inspect_log(NEW)
+    active = [row.id for row in found.state.members.rows.values() if row.revoked is None]
+    assert active == [found.identity.node_id] and restored_games() == 64
+    assert find_root_key(NEW, Path(result["root"])).certificate == credentials.read(NEW.tls).root
+
+
+@pytest.mark.extended
+def test_restore_finds_the_root_key_in_its_default_place(site: Site) -> None:
+    add_credentials(site)
+    pem = Path("root.pem").read_bytes()
+    choose_root_path(pem).write_bytes(pem)
+    result = json.loads(run(0, "restore", "nas", "--at", "127.0.0.1:1", *TARGET, "--json"))
+    assert result["rejoin"] and "root" not in result
 
 
 @pytest.mark.extended

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.paths import find_config_directory
 from ringrift.deploy.inventory import InventoryError, describe_settings
 from ringrift.deploy.inventory_file import load_inventory
 
@@ -44,7 +45,9 @@ def test_host_fields_override_defaults(tmp_path: Path) -> None:
         "TOKEN": "secret",
     }
     assert two.identity_file == str(tmp_path / "keys/two")
-    assert inventory.root_key == tmp_path / "ringrift-root.pem"
+    assert inventory.root_key.parent == find_config_directory()
+    (tmp_path / "ringrift-root.pem").touch()
+    assert load(tmp_path, VALID).root_key == tmp_path / "ringrift-root.pem"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

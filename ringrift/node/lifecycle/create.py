@@ -11,6 +11,7 @@ from contextlib import closing
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.location.join_addresses import save_join_address
 from ringrift.node.lifecycle.role_change import prepare_next_boot
+from ringrift.node.lifecycle.root_key import encode_root
 from ringrift.node.lifecycle.seeds import save_seeds
 from ringrift.node.net import credentials as own
 from ringrift.node.raft import storage
@@ -85,9 +86,7 @@ def create_cluster(
         ids = f"{name}-{hex_digits(6)}", hex_digits(32)
     identity = Identity(*ids, boot=0, timing=timing)
     credentials, root = own.create_cluster_credentials(identity.node_id, now, root)
-    keep_root(
-        certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
-    )
+    keep_root(encode_root(root))
     own.write(paths.tls, credentials)
     if not storage.is_bootstrapped(disk):
         storage.bootstrap_storage(disk, identity.incarnation, identity.node_id, (identity.node_id,))

@@ -236,6 +236,7 @@ class RecoveryTarget:
         credentials: Its key and certificates, or None for a standalone node.
         has_root_key: Whether the operator supplied the root key.
         is_new: Whether the recovery creates this node.
+        new_root: The root key that replaces a lost one. No former member can then rejoin.
     """
 
     paths: NodePaths
@@ -243,6 +244,7 @@ class RecoveryTarget:
     credentials: own.Credentials | None
     has_root_key: bool = False
     is_new: bool = False
+    new_root: certificates.Authority | None = None
 
 
 def build_rejoin(
@@ -254,7 +256,7 @@ def build_rejoin(
     """
     state = source.state
     node = target.identity.node_id
-    if target.credentials is None or len(list(state.members.nodes())) <= 1:
+    if target.credentials is None or target.new_root or len(list(state.members.nodes())) <= 1:
         return None
     root = certificates.root_fingerprint(target.credentials.root)
     return RejoinToken(
@@ -283,7 +285,7 @@ def recover_cluster(
     )
     repairs = prepare_recovered_state(state, voter, source.old, new, source.operation, now_ms)
     source.repairs.extend(repairs)
-    if state.members.is_open:
+    if state.members.is_open or target.new_root:
         _revoke_predecessors(state, me.node_id, now_ms)
     # A directory restored from a copy may have a lower boot counter than the cluster recorded.
     boot = max(me.boot, state.members.rows[me.node_id].boot)
@@ -297,12 +299,16 @@ def recover_cluster(
 
 
 def _revoke_predecessors(state: ClusterState, node: str, now_ms: int) -> None:
-    """Revoke the standalone nodes that `node` replaces. Without credentials, they cannot rejoin."""
+    """Revoke the members that `node` replaces. Without valid credentials, they cannot rejoin."""
     tables = _get_tables(state)
     position = LogPosition(state.index, now_ms, None, state.voters, node)
-    for row in list(state.members.nodes()):
-        if row.id != node:
+    for row in list(state.members.rows.values()):
+        if row.id == node or row.revoked is not None:
+            continue
+        if row.role in NODE_ROLES:
             revoke_member(tables, RevokeMember(member=row.id, by=node), position)
+        else:  # The command would refuse to revoke the last operator.
+            state.members.revoke(row.id, state.index)
 
 
 def _resolve_addresses(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place, ...]:

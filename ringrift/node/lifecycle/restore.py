@@ -36,6 +36,7 @@ from ringrift.node.lifecycle.restore_target import (
     read_journal,
     write_journal,
 )
+from ringrift.node.lifecycle.root_key import find_default_root
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
@@ -50,7 +51,7 @@ class RestoreOptions:
 
     Attributes:
         node: The ID for a new node.
-        root: The cluster's root key.
+        root: The cluster's root key. Without it, a new node may get a new root.
         addresses: Where other members reach the restored node.
         replace: Move an existing node aside and create a new node.
         inputs: Paths that the restore reads, which may be inside the data directory.
@@ -228,14 +229,16 @@ def _plan_new_node(
     state, root = snapshot.state, options.root
     if not (options.replace and (paths.identity.exists() or paths.log.exists())):
         check_restore_target(paths, options.inputs)
+    new_root = None
     if root is None and not state.members.is_open:
-        raise RecoveryError(
-            f"Restoring cluster {snapshot.incarnation[:8]} on a new node requires its root key. "
-            "Pass the file that `ringrift init` wrote as --root."
-        )
+        root = find_default_root(_root_fingerprints(state))
+        if root is None:
+            root = new_root = certificates.create_root(now)
     identity = Identity(options.node, "0" * 32, 0, timing=state.parameters.current.timing)
     credentials = None if root is None else own.create_voter_credentials(root, options.node, now)
-    return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None, is_new=True)
+    return RecoveryTarget(
+        paths, identity, credentials, has_root_key=root is not None, is_new=True, new_root=new_root
+    )
 
 
 def _plan_existing_node(
@@ -266,7 +269,8 @@ def _root_fingerprints(state: ClusterState) -> set[str]:
     return {
         row.boot_record.root
         for row in state.members.rows.values()
-        if row.boot_record and row.boot_record.root
+        # A revoked member may have belonged to a root that a restore has replaced.
+        if row.boot_record and row.boot_record.root and row.revoked is None
     }
 
 

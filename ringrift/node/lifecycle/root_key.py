@@ -1,11 +1,14 @@
 """Issue certificates with the cluster's root key, which operators keep offline."""
 
 import datetime as dt
+import errno
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.paths import find_config_directory
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
@@ -14,6 +17,8 @@ from ringrift.node.lifecycle.recovery import (
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.wire import certificates
+
+FINGERPRINT_CHARS = 12
 
 
 def read_root(pem: bytes) -> certificates.Authority:
@@ -26,6 +31,34 @@ def read_root(pem: bytes) -> certificates.Authority:
             "The key and the certificate in the root file do not match."
         )
     return root
+
+
+def encode_root(root: certificates.Authority) -> bytes:
+    """Return the contents of a root key file."""
+    return certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
+
+
+def get_default_root_path(fingerprint: str) -> Path:
+    """Return where a root key is written by default. Raises `OSError` without a home directory."""
+    try:
+        return find_config_directory() / f"root-{fingerprint[:FINGERPRINT_CHARS]}.pem"
+    except RuntimeError as error:
+        raise OSError(errno.ENOENT, "the home directory is unknown", "~/.config") from error
+
+
+def find_default_root(fingerprints: Iterable[str]) -> certificates.Authority | None:
+    """Return the root key with one of these fingerprints, if it is in its default place."""
+    for fingerprint in sorted(fingerprints):
+        with suppress(OSError, certificates.CertificateError):
+            root = read_root(read_bounded(get_default_root_path(fingerprint), MIB))
+            if certificates.root_fingerprint(root.certificate) == fingerprint:
+                return root
+    return None
+
+
+def read_root_location(paths: NodePaths) -> Path:
+    """Return where the root key was written. Raises `OSError`."""
+    return Path(os.fsdecode(read_bounded(paths.root_location, MIB).partition(b"\n")[2]))
 
 
 def record_root_location(paths: NodePaths, path: Path, pem: bytes) -> None:

@@ -10,6 +10,7 @@ import trio
 from ringrift.node.context import NodeContext
 from ringrift.node.controllers import ControlContext, Controller, build_controllers
 from ringrift.node.health.settings_check import build_settings_check_loop
+from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
 from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
@@ -121,7 +122,9 @@ class ControllerService(Service):
         driver = ControllerDriver(
             name=controller.name,
             decide=lambda: controller.decide(self._build_control_context()),
-            propose=node.propose,
+            propose=SnapshottingProposer(
+                node.propose, node.state, node.identity.incarnation, node.paths.data, node.bulk
+            ),
             is_leader=node.is_leader,
             wakeup=node.activity.watch(lambda: controller.reactive and node.is_leader()),
             clock=node.clock,
