@@ -6,19 +6,36 @@ python -m tools.select_software torch    # print the arguments that select the P
 
 import os
 import platform
+import shutil
 import sys
+from contextlib import suppress
+from importlib import metadata
 from pathlib import Path
 
 from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.machine import detect_machine
+from ringrift.deploy.agent.software import is_index_reachable
 
 CONSTRAINTS = Path(__file__).parents[1] / "constraints.txt"
 
 
+def can_use_cpu_build() -> bool:
+    """Return whether a machine without a GPU should get the CPU build."""
+    if shutil.which("sbatch"):  # A Slurm login node's installation also serves its GPU jobs.
+        return False
+    with suppress(metadata.PackageNotFoundError):
+        # An installed build stays, so that a flapping index causes no reinstallation.
+        return metadata.version("torch").endswith(f"+{builds.CPU}")
+    return is_index_reachable(os.environ, builds.CPU, "PIP_NO_INDEX")
+
+
 def main(topic: str) -> int:
     """Report on `python` or `torch`, and return the exit status."""
-    # Without a GPU, `make` uses only PyPI. That build also serves a Slurm login node's GPU jobs.
-    software = builds.choose_software(detect_machine(os.environ), cpu_index_reachable=False)
+    machine = detect_machine(os.environ)
+    wants_cpu = topic == "torch" and machine.system == "linux" and not machine.capabilities
+    software = builds.choose_software(
+        machine, cpu_index_reachable=wants_cpu and can_use_cpu_build()
+    )
     if topic == "python":
         if software.python.includes(sys.version_info[:3]):
             return 0

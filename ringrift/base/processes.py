@@ -34,3 +34,13 @@ def existing_cwd() -> Path:
     except OSError:
         return Path("/")
     return directory
+
+
+def share_working_directory_imports(root: Path) -> None:
+    """Make subprocesses run the package in `root`, if `-m` found it in the working directory.
+
+    With `-P`, they would otherwise run an installed copy, which may be another version.
+    """
+    if root.resolve() == existing_cwd().resolve():
+        entries = [str(root.resolve()), os.environ.get("PYTHONPATH", "")]
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, entries))

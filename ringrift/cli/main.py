@@ -8,12 +8,13 @@ import io
 import os
 import sys
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ringrift.base.errors import UserError
+from ringrift.base.privacy import make_private, private_by_default
 from ringrift.base.processes import ENV_FILE_VARIABLE
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
 
@@ -25,6 +26,8 @@ DESCRIPTION: Final = (
 )
 PYTORCH_COMMANDS: Final = ("import", "learn", "match", "play", "selfplay", "serve")
 """Commands that may load PyTorch, whose MKL library aborts without a working directory."""
+CONFIDENTIAL_COMMANDS: Final = ("games", "learn", "logs", "node", "selfplay", "token", "up")
+"""Commands that print tokens, logs or games. A shell creates their output files for all to read."""
 
 
 def format_help() -> str:
@@ -101,6 +104,13 @@ def configure_streams() -> None:
             stream.reconfigure(errors="ringrift")
 
 
+def make_output_private() -> None:
+    """Make the files private to which standard output and standard error are redirected."""
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(io.UnsupportedOperation):  # Tests may substitute other streams.
+            make_private(stream.fileno())
+
+
 def require_working_directory() -> None:
     """Raise `UserError` if the working directory was deleted."""
     try:
@@ -124,6 +134,7 @@ def exit_on_error() -> Generator[None]:
         raise SystemExit(error.exit_code) from None
 
 
+@private_by_default()
 def main() -> None:
     """Run the command given in `sys.argv`."""
     configure_streams()
@@ -139,6 +150,8 @@ def main() -> None:
             from ringrift.cli.shared.unknown_commands import reject_unknown_command
             from ringrift.cli.shared.unknown_options import reject_unknown_options
 
+            if sys.argv[1] in CONFIDENTIAL_COMMANDS:
+                make_output_private()
             filter_echoed_input()
             with exit_on_error():
                 if env_file := os.environ.pop(ENV_FILE_VARIABLE, None):

@@ -1,8 +1,8 @@
 """Join a cluster and renew a certificate, at the first node that can."""
 
 import ssl
-from collections.abc import Sequence
-from typing import TypeVar
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeVar
 
 import httpx
 import msgspec
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
-    """Join a cluster, trying each address in the token until a voter responds.
+    """Join a cluster, trying each address in the token until a signer responds.
 
     Args:
         token: The decoded join token.
@@ -41,7 +41,8 @@ def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) ->
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
     urls = [peer_url(place) for place in token.places]
-    return post_with_failover(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
+    body = msgspec.json.encode(wish)
+    return post_with_failover(context, urls, "/join", body, JoinReply, proxy, is_secret=True)
 
 
 def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
@@ -71,8 +72,14 @@ def post_with_failover(
     body: bytes,
     kind: type[T],
     proxy: Proxy | None,
+    *,
+    is_secret: bool = False,
 ) -> T:
-    """Post to one reachable node at a time, because a request may use up a token."""
+    """Post to one reachable node at a time, because a request may use up a token.
+
+    With `is_secret`, only a signer receives the body. Any other member's certificate also passes
+    the handshake, even for weeks after its revocation.
+    """
     from ringrift.wire.tunnel import Transport
 
     urls = list(dict.fromkeys(urls))
@@ -88,7 +95,8 @@ def post_with_failover(
             if url is None:
                 break
             try:
-                response = http.post(f"{url}{path}", content=body)
+                checks = {"trace": _require_signer} if is_secret else {}
+                response = http.post(f"{url}{path}", content=body, extensions=checks)
             except httpx.TransportError as error:
                 errors[url] = error
                 continue
@@ -108,6 +116,19 @@ def post_with_failover(
         )
     problems = [f"{url} ({errors[url]})" for url in urls]
     raise NotRunningError(f"No voter could handle the request. Tried {'; '.join(problems)}.")
+
+
+def _require_signer(event: str, info: Mapping[str, Any]) -> None:
+    """Close a new connection before its first request, unless the server is a signer."""
+    from ringrift.wire.certificates import is_signer_peer
+
+    if event == "connection.start_tls.complete":
+        stream = info["return_value"]
+        if not is_signer_peer(stream.get_extra_info("ssl_object").getpeercert(True)):
+            stream.close()
+            raise httpx.ConnectError(
+                "it is not a signer; start one, or add one with `ringrift operator authority`"
+            )
 
 
 def _is_foreign_certificate(error: BaseException | None) -> bool:

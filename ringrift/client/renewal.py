@@ -87,7 +87,8 @@ def replace_if_expired(data: Path, token: Token, proxy: Proxy | None) -> bool:
     body = msgspec.json.encode(ReissueRequest(pem, _create_csr(data), token.secret.hex()))
     urls = [*map(peer_url, token.places), *list_fallback_urls(data)]
     context = certificates.create_anonymous_context(_read_root(data))
-    _install(data, post_with_failover(context, urls, "/reissue", body, RenewReply, proxy))
+    reply = post_with_failover(context, urls, "/reissue", body, RenewReply, proxy, is_secret=True)
+    _install(data, reply)
     return True
 
 

@@ -12,6 +12,7 @@ from functools import partial
 import structlog
 import trio
 
+from ringrift.base.privacy import private_by_default
 from ringrift.base.writing import is_disk_full
 from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
@@ -48,6 +49,7 @@ At the default of 5 ms, ten system calls during a rating fit would delay the eve
 log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
 
+@private_by_default()
 def main(arguments: Sequence[str]) -> int:
     """Run a node and return its exit code. Startup errors are printed to stderr."""
     # Imports create about 75,000 permanent objects. Unless they are frozen, every full garbage

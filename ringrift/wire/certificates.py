@@ -200,6 +200,19 @@ def read_signer_id(certificate: x509.Certificate) -> str:
     return name.removeprefix(_SIGNER_PREFIX)
 
 
+def is_issued_by_own_signer(certificate: x509.Certificate) -> bool:
+    """Return whether a verified certificate proves that its member holds a signing certificate."""
+    return certificate.issuer == _build_name(_SIGNER_PREFIX + read_subject(certificate).node)
+
+
+def is_signer_peer(der: bytes | None) -> bool:
+    """Return whether a verified peer's DER certificate proves that it may admit members."""
+    try:
+        return der is not None and is_issued_by_own_signer(x509.load_der_x509_certificate(der))
+    except (CertificateError, ValueError):
+        return False
+
+
 def _is_authority(certificate: x509.Certificate) -> bool:
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca

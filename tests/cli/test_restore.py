@@ -272,7 +272,7 @@ def test_restore_rejects_another_clusters_root_key(site: Site) -> None:
 def test_restore_without_the_root_key_creates_one_and_revokes_all_members(site: Site) -> None:
     site.state.members.admit("op", "op", "operator", sha(3))
     add_credentials(site)
-    result = json.loads(run(0, "restore", "nas", *TARGET, "--json"))
+    result = json.loads(ringrift("restore", "nas", *TARGET, "--json").stdout)
     assert (sorted(result["must_join_again"]), result["rejoin"]) == (["m", "n", "op"], None)
     found = inspect_log(NEW)
     active = [row.id for row in found.state.members.rows.values() if row.revoked is None]
@@ -285,7 +285,7 @@ def test_restore_finds_the_root_key_in_its_default_place(site: Site) -> None:
     add_credentials(site)
     pem = Path("root.pem").read_bytes()
     choose_root_path(pem).write_bytes(pem)
-    result = json.loads(run(0, "restore", "nas", "--at", "127.0.0.1:1", *TARGET, "--json"))
+    result = json.loads(ringrift("restore", "nas", "--at", "a:1", *TARGET, "--json").stdout)
     assert result["rejoin"] and "root" not in result
 
 

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import tomllib
+from importlib import metadata
 
 import pytest
 
@@ -10,6 +11,7 @@ from ringrift.deploy.agent import builds, machine
 from ringrift.deploy.agent.builds import PYTHON_RANGE, Machine, choose_software
 from tests.support.paths import ROOT
 from tests.support.simulated_gpu import build_environment
+from tools import select_software
 
 V100, T4, H100, RTX_5090 = (7, 0), (7, 5), (9, 0), (12, 0)
 
@@ -110,8 +112,25 @@ def test_gpu_without_a_driver_is_detected(tmp_path, monkeypatch):
 @pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has several builds")
 @pytest.mark.parametrize(("gpus", "expected"), [(0, ""), (1, "/cu129 torch==2.13.0+cu129")])
-def test_makefile_needs_another_index_only_for_a_gpu(gpus, expected):
+def test_offline_makefile_needs_another_index_only_for_a_gpu(gpus, expected):
     env = build_environment(gpus) | {"SIMULATED_DRIVER": "570.1", "SIMULATED_CAPABILITY": "12.0"}
+    env["PIP_NO_INDEX"] = "1"
     command = [sys.executable, "-ES", "-m", "tools.select_software", "torch"]
     output = subprocess.check_output(command, cwd=ROOT, env=env, text=True)
     assert output.strip().removeprefix(f"--extra-index-url {builds.INDEX_URL}") == expected
+
+
+@pytest.mark.parametrize("case", ["laptop", "login node", "offline", "has CUDA build"])
+def test_makefile_selects_the_cpu_build_without_a_gpu(case, monkeypatch, capsys):
+    def read_version(name: str) -> str:
+        if case != "has CUDA build":
+            raise metadata.PackageNotFoundError(name)
+        return "2.13.0"
+
+    machine = builds.Machine("linux", "x86_64")
+    monkeypatch.setattr(select_software, "detect_machine", lambda _: machine)
+    monkeypatch.setattr(select_software, "is_index_reachable", lambda *_: case != "offline")
+    monkeypatch.setattr(select_software.shutil, "which", lambda _: case == "login node")
+    monkeypatch.setattr(metadata, "version", read_version)
+    assert select_software.main("torch") == 0
+    assert capsys.readouterr().out.strip().endswith("+cpu") == (case == "laptop")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import urllib.request
+from collections.abc import Mapping
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
@@ -73,8 +74,13 @@ def get_requested_build(layout: Layout) -> str | None:
 
 def is_reachable(layout: Layout, build: str) -> bool:
     """Return whether uv could reach the package index of a PyTorch build."""
-    env = {name.upper(): value for name, value in _get_install_env(layout).items()}
-    if env.get("UV_OFFLINE", "").lower() in ("1", "true", "yes", "on"):
+    return is_index_reachable(_get_install_env(layout), build, "UV_OFFLINE")
+
+
+def is_index_reachable(variables: Mapping[str, str], build: str, offline_variable: str) -> bool:
+    """Return whether an installer with these variables could reach a PyTorch build's index."""
+    env = {name.upper(): value for name, value in variables.items()}
+    if env.get(offline_variable, "").lower() in ("1", "true", "yes", "on"):
         return False
     proxy = env.get("HTTPS_PROXY") or env.get("ALL_PROXY")
     handler = urllib.request.ProxyHandler({"https": proxy} if proxy else {})

@@ -1,8 +1,8 @@
 """Serve the monitoring routes to other machines, without authentication, on `http.listen`.
 
-A connection's local address decides what it may read. Connections to loopback get the whole
-read-only API, even if they arrive on a wildcard socket. All others get only the
-routes with `Access.EXPOSED` or `Access.PROBE`.
+A connection's local address decides what it may read. On loopback, the node's account gets the
+whole read-only API, even through a wildcard socket, and other accounts get metrics and probes. On
+all other addresses, anyone gets the routes with `Access.EXPOSED` or `Access.PROBE`.
 """
 
 from collections.abc import Collection, Sequence
@@ -13,7 +13,8 @@ from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.node.api.routes import build_app
-from ringrift.node.net.access import Access, ApiRoute, error_response, select_routes
+from ringrift.node.net.access import Access, ApiRoute, error_response, is_local_host, select_routes
+from ringrift.node.net.owner_only import HEALTH_PATH, PUBLIC_PATHS, OwnerOnly
 from ringrift.node.runtime.listen import is_local_address
 from ringrift.node.runtime.settings import HttpSettings
 
@@ -23,26 +24,40 @@ class ReadOnlyApp:
 
     def __init__(self, routes: Sequence[ApiRoute], http: HttpSettings) -> None:
         exposed = select_routes(routes, Access.EXPOSED)
-        self._local = build_app(select_routes(routes, Access.LOOPBACK), http.max_body_bytes)
         self._exposed = build_app(exposed, http.max_body_bytes, local=False)
         self._allowed_hosts = {name.lower().removesuffix(".") for name in http.allowed_hosts}
+        fallback = None if is_local_address(http.listen) else self._serve_exposed
+        local = build_app(select_routes(routes, Access.LOOPBACK), http.max_body_bytes)
+        self._local = OwnerOnly(local, fallback)
+        self._forwarded = OwnerOnly(self._serve_exposed, fallback)
+        opened = {route.path for route in exposed} if fallback else {*PUBLIC_PATHS, HEALTH_PATH}
+        self._forwarded_paths = frozenset(opened)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self._select_app(scope)(scope, receive, send)
 
     def _select_app(self, scope: Scope) -> ASGIApp:
         server: tuple[str, int] | None = scope.get("server")
-        if server is not None and is_local_address(server[0]):
-            return self._local
+        if server is None or not is_local_address(server[0]):
+            return self._serve_exposed
+        if scope["type"] == "http" and scope["path"] in self._forwarded_paths:
+            # Userspace Tailscale delivers a scrape to loopback, with the tailnet's Host header.
+            host = Headers(scope=scope).get("host", "")
+            if not is_local_host(host):
+                return self._forwarded
+        return self._local
+
+    async def _serve_exposed(self, scope: Scope, receive: Receive, send: Send) -> None:
+        app = self._exposed
         if scope["type"] == "http":
             host = Headers(scope=scope).get("host", "")
             if not is_allowed_host(host, self._allowed_hosts):
-                return error_response(
+                app = error_response(
                     403,
                     f"Host {host[:80]!r} is not allowed; use an IP address, or add the name to "
                     "http.allowed_hosts",
                 )
-        return self._exposed
+        await app(scope, receive, send)
 
 
 def is_allowed_host(header: str, allowed: Collection[str]) -> bool:

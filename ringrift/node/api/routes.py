@@ -33,6 +33,7 @@ from ringrift.node.net.access import (
     json_response,
     parse_int_parameter,
 )
+from ringrift.node.net.owner_only import is_stranger
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.audit import MAX_TEXT
 from ringrift.node.state.state import ClusterState
@@ -219,7 +220,7 @@ class _MonitoringEndpoints:
         """
         await self._views.refresh()
         status = _require_view(self._get_status())
-        body = {"healthy": status.healthy, "reason": status.reason}
+        body = {"healthy": status.healthy, "reason": "" if is_stranger(request) else status.reason}
         return json_response(body)
 
     async def models(self, request: Request) -> Response:

@@ -25,6 +25,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ringrift.base.privacy import private_by_default
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
@@ -43,6 +44,7 @@ from ringrift.node.lifecycle.restarts import (
     Stop,
 )
 from ringrift.node.net.access import json_response
+from ringrift.node.net.owner_only import OwnerOnly, is_stranger
 from ringrift.node.net.server import bind_when_available, serve
 from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
@@ -179,7 +181,7 @@ class Sentinel:
             Route("/ready", self._show_readiness),
             Route("/metrics", self._show_metrics),
         ]
-        app = build_app(routes, http.max_body_bytes)
+        app = OwnerOnly(build_app(routes, http.max_body_bytes))
         port = http.sentinel_port + self._options.port_offset
         with await bind_when_available(LOOPBACK, port, self._clock) as listener:
             await serve(app, listener, http.keep_alive_s)
@@ -315,8 +317,8 @@ class Sentinel:
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset
-        # Another process may hold the port, and a cleanup job may delete the socket.
-        for address in (port, self._options.paths.socket):
+        # A cleanup job may delete the socket, and another process may hold the port.
+        for address in (self._options.paths.socket, port):
             liveness, status = await self._read_status(address)
             if liveness is not None:
                 self._tracker.record_response(self._clock.now())
@@ -342,7 +344,7 @@ class Sentinel:
     async def _show_health(self, request: Request) -> Response:
         view = self.view()
         reason = "the node is responding" if view.node_answers else "the node is not responding"
-        if not view.node_answers and self._profile_error is not None:
+        if not view.node_answers and self._profile_error is not None and not is_stranger(request):
             reason = f"the node will start when its profile is fixed: {self._profile_error}"
         return json_response({"healthy": view.node_answers, "reason": reason})
 
@@ -389,6 +391,7 @@ def _find_local_node(status: StatusView | None) -> NodeView | None:
     return next((node for node in status.nodes if node.id == status.node_id), None)
 
 
+@private_by_default()
 def main(arguments: Sequence[str]) -> int:
     """Run the sentinel and return its exit code. See `build_parser` for the arguments.
 

@@ -65,7 +65,7 @@ class Access(IntEnum):
     EXPOSED = auto()
     """Anyone who can reach the read-only port, even from another machine (`http.listen`)."""
     LOOPBACK = auto()
-    """Any user of this machine, without authentication, and any member on the peer port."""
+    """The node's account on loopback, and any member on the peer port."""
     MEMBER = auto()
     """The owner of the Unix socket, and any member on the peer port."""
     OPERATOR = auto()
@@ -177,7 +177,7 @@ def find_path_error(path: str) -> RequestError | None:
 def check_headers(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
     """Raise `RequestError` if the Host, Origin or Content-Length header is unacceptable."""
     host = headers.get("host", "")
-    if local and _parse_host(f"//{host}") not in LOCAL_HOSTS:
+    if local and not is_local_host(host):
         raise RequestError(403, f"Host {host[:80]!r} is not allowed; use 127.0.0.1 or localhost")
     if _parse_host(f"//{host}") is None:
         raise RequestError(400, f"Invalid Host header {host[:80]!r}")
@@ -189,6 +189,11 @@ def check_headers(headers: Headers, max_body_bytes: int, *, local: bool) -> None
         raise RequestError(400, f"Invalid Content-Length {raw_length[:20]!r}: expected an integer")
     if length > max_body_bytes:
         raise RequestError(413, _format_size_error(max_body_bytes))
+
+
+def is_local_host(header: str) -> bool:
+    """Return whether a Host header names this machine's loopback address."""
+    return _parse_host(f"//{header}") in LOCAL_HOSTS
 
 
 def parse_unsigned(text: str) -> int | None:

@@ -316,7 +316,7 @@ class CertificateRenewer:
         while True:
             self._report(reporter, failure, rejection)
             await self.clock.sleep(delay_s)
-            failure = await self._renew()
+            failure = await self.renew()
             rejection = await self._check_rejection()
             if failure or rejection:
                 failures += 1
@@ -386,7 +386,7 @@ class CertificateRenewer:
             {"days_left": round(days, 2), "renewed": self.renewed}, reason, problem=problem
         )
 
-    async def _renew(self) -> str:
+    async def renew(self) -> str:
         """Renew the certificate if it is due. Return an error message, or an empty string."""
         self._refusal = None
         if self._has_expired():
@@ -394,15 +394,17 @@ class CertificateRenewer:
         current = self.holder.credentials
         now = self._get_cluster_time()
         may_sign = self.holder.clocks.may_sign()
-        is_due = current.is_renewal_due(now)
+        # A certificate cannot outlive its signer, so prefer a peer if ours expires soon.
+        use_own_signer = (
+            may_sign and (current.signer_days_left(now) or 0.0) >= certificates.NODE_DAYS
+        )
+        # Joining machines send their token only to a node that has signed its own certificate.
+        needs_proof = use_own_signer and not certificates.is_issued_by_own_signer(current.chain[0])
+        is_due = current.is_renewal_due(now) or needs_proof
         needs_name = certificates.lacks_server_name(current.chain[0])
         if not is_due and not (needs_name and self.clock.now() >= self._reissue_at):
             return ""
         try:
-            # A certificate cannot outlive its signer, so prefer a peer if ours expires soon.
-            use_own_signer = (
-                may_sign and (current.signer_days_left(now) or 0.0) >= certificates.NODE_DAYS
-            )
             try:
                 chain = (
                     _renew_locally(current, now)

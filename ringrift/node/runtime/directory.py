@@ -13,6 +13,7 @@ from typing import Annotated
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.privacy import make_private
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
 from ringrift.location.accounts import require_owner
@@ -32,6 +33,14 @@ class MountError(PathError):
     """The data directory's disk is unavailable, as it may be for a while after a boot."""
 
     exit_code = 1
+
+
+_OTHER_PRIVATE_FILES = (
+    *("node.jsonl.*", "sentinel.jsonl*", "up.log*", "history.*", "imports.sqlite*"),
+    *("alerts.json", "backup.json", "location.json", "restore.json", "stranded.json"),
+    *("replaced-[0-9]*", "incomplete-log-*", "log.draft", "log." + 32 * "[0-9a-f]"),
+)
+"""The entries of a data directory that `NodePaths` does not list."""
 
 
 class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -70,12 +79,21 @@ def lock_data_directory(paths: NodePaths) -> Generator[DirectoryLock]:
 
 
 def make_directory(paths: NodePaths) -> None:
-    """Create the data directory with mode 0700 if it is missing. Raises `PathError`."""
+    """Create the data directory if it is missing, and make its files private.
+
+    An existing directory keeps its mode, because it may hold the user's own files.
+
+    Raises:
+        PathError: The directory cannot be used.
+    """
     try:
         require_owner(paths.data)
         create_directory(paths.data, 0o700)
     except OSError as error:
         raise _build_unusable_directory_error(paths, error) from error
+    others = (path for pattern in _OTHER_PRIVATE_FILES for path in paths.data.glob(pattern))
+    for path in {*vars(paths).values(), *others} - {paths.data}:
+        make_private(path)
     remember_root(paths.data)
 
 

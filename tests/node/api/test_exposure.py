@@ -13,8 +13,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.node.api.exposure import ReadOnlyApp, is_allowed_host
-from ringrift.node.net import server
+from ringrift.node.net import local_peer, server
 from ringrift.node.net.access import Access, ApiRoute
+from ringrift.node.net.owner_only import is_stranger
 from ringrift.node.runtime.listen import list_listen_addresses
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import HttpSettings, SettingsError
@@ -80,7 +81,10 @@ async def test_exposed_address_checks_path_host_and_origin() -> None:
     ("address", "status"),
     [("::1", 200), ("::ffff:127.0.0.1", 200), ("::ffff:127.0.0.2", 404), ("fd00::2", 404)],
 )
-async def test_dual_stack_socket_keeps_the_full_api_on_localhost(address: str, status: int) -> None:
+async def test_dual_stack_socket_keeps_the_full_api_on_localhost(
+    address: str, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local_peer, "is_own_connection", lambda *_: True)
     app = ReadOnlyApp(ROUTES, HttpSettings())
 
     async def accept_on_address(scope, receive, send) -> None:
@@ -88,6 +92,24 @@ async def test_dual_stack_socket_keeps_the_full_api_on_localhost(address: str, s
 
     async with httpx.AsyncClient(transport=httpx.ASGITransport(accept_on_address)) as client:
         assert (await client.get("http://localhost/settings")).status_code == status
+
+
+@pytest.mark.parametrize("host", ["localhost", "100.64.0.7:8770"])
+@pytest.mark.parametrize(("listen", "exposed"), [("127.0.0.1", set()), ("::", {"/status"})])
+async def test_another_account_reads_only_metrics_probes_and_what_is_exposed(
+    host: str, listen: str, exposed: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def show_caller(request: Request) -> Response:
+        return Response("stranger" if is_stranger(request) else "ok")
+
+    monkeypatch.setattr(local_peer, "is_own_connection", lambda *_: False)
+    public = {"/metrics", "/live", "/ready", "/health"}
+    routes = [*ROUTES, *(ApiRoute("GET", path, show_caller, Access.EXPOSED) for path in public)]
+    transport = httpx.ASGITransport(ReadOnlyApp(routes, HttpSettings(listen=listen)))
+    async with httpx.AsyncClient(transport=transport, headers={"host": host}) as client:
+        replies = {it.path: await client.get(f"http://127.0.0.1:8770{it.path}") for it in routes}
+    assert {path for path, reply in replies.items() if reply.is_success} == public | exposed
+    assert replies["/health"].text == ("ok" if exposed else "stranger")
 
 
 @needs_second_address

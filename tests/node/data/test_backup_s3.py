@@ -1,6 +1,7 @@
 """Backups to S3, against moto on loopback with injected faults."""
 
 import os
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Thread, Timer
@@ -121,6 +122,21 @@ def test_refused_upload_fails_the_backup(site: Site, bucket: FaultyS3, status: s
     bucket.refused = {"PUT": status}
     with pytest.raises(BackupError):
         site.back_up()
+
+
+def test_requests_ignore_proxy_variables(site: Site, bucket: FaultyS3, monkeypatch) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for name in ("ALL_PROXY", "HTTP_PROXY", "http_proxy"):
+            monkeypatch.setenv(name, f"http://127.0.0.1:{closed.getsockname()[1]}")
+        for name in ("NO_PROXY", "no_proxy"):
+            monkeypatch.delenv(name, raising=False)
+        open_destination(site.settings, site.environment).snapshots()
+
+
+def test_credential_requests_bypass_the_proxy() -> None:
+    options = s3.select_proxy_options(parse_proxy("http://proxy.example:3128"))
+    assert "169.254.0.0/16" in options["proxy_excludes"].split(",")
 
 
 def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:

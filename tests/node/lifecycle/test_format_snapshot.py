@@ -6,10 +6,10 @@ import pytest
 
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
-from ringrift.node.state.commands import RaiseFormat
+from ringrift.node.state.commands import JoinMember, RaiseFormat
 from ringrift.node.state.formats import NEWEST
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import Ledger
+from tests.support.node.state.cluster import Ledger, make_boot
 
 pytestmark = pytest.mark.compatibility
 
@@ -24,6 +24,7 @@ async def raise_format(ledger: Ledger, data: Path) -> None:
 
 async def test_snapshot_has_the_previous_format_and_its_failure_blocks_the_upgrade(tmp_path):
     ledger = Ledger.bootstrap(NEWEST - 1)
+    ledger.do(JoinMember(node="n", name="n", boot_record=make_boot(2, supports=NEWEST)))
     ledger.publish(1)
     digest = ledger.state.digest()
     with pytest.raises(OSError):

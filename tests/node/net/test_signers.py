@@ -1,13 +1,16 @@
 """A voter becomes a signer only while the root key is on the machine that ran `init`."""
 
+from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from ringrift.node.net import credentials as own
 from ringrift.node.net.signers import SignerRequester
 from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire import certificates
 from tests.support.blocking import run_inline
 from tests.support.node.net.peer_server import NOW, run_peer_server
@@ -15,8 +18,8 @@ from tests.support.node.net.peer_server import NOW, run_peer_server
 pytestmark = pytest.mark.usefixtures("newest_format")
 
 
-async def request_signer(server, directory, role: str) -> own.Credentials:
-    """Admit a member, let it request a signing certificate, and return its saved credentials."""
+async def start_member(server, directory, role: str) -> own.CertificateRenewer:
+    """Admit a member, and return its renewer."""
     member = await server.admit("new", role)
     chain = certificates.read_certificates(member.chain)
     credentials = own.Credentials(server.credentials.root, member.key, chain)
@@ -25,12 +28,19 @@ async def request_signer(server, directory, role: str) -> own.Credentials:
         credentials=credentials,
         contexts=credentials.create_tls_contexts(),
         is_trusted=lambda _: True,
+        clocks=SimpleNamespace(may_sign=lambda: True),
         list_contacts=lambda: {server.voter.node_id: [("127.0.0.1", server.port)]},
     )
     send = partial(own.send_peer_request, holder)
-    renewer = own.CertificateRenewer(
+    return own.CertificateRenewer(
         holder, directory, lambda: server.voter.state, send, lambda: NOW, SystemClock(), run_inline
     )
+
+
+async def request_signer(server, directory, role: str) -> own.Credentials:
+    """Let a new member request a signing certificate, and return its saved credentials."""
+    renewer = await start_member(server, directory, role)
+    holder = renewer.holder
     failure = await SignerRequester(renewer).request()
     saved = own.read(directory)
     assert bool(failure) == (saved.signer is None) == (holder.credentials.signer is None)
@@ -61,6 +71,36 @@ async def test_no_signer_without_the_voter_role_and_the_root_key(tmp_path, case)
             (tmp_path / "root.pem").write_bytes(pem + certificates.encode_key(other.key))
         role = case if case in ("node", "operator") else "voter"
         assert (await request_signer(server, tmp_path / "new", role)).signer is None
+
+
+@pytest.mark.extended
+async def test_new_signer_immediately_proves_that_it_may_admit_members(tmp_path):
+    async with run_peer_server(tmp_path) as server, trio.open_nursery() as nursery:
+        renewer = await start_member(server, tmp_path / "new", "voter")
+        assert not certificates.is_issued_by_own_signer(renewer.holder.credentials.chain[0])
+        record = LoopRecord()
+        nursery.start_soon(SignerRequester(renewer).run, LoopReporter(record, renewer.clock, bool))
+        with trio.fail_after(30):
+            while "can sign" not in record.reason:
+                await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()
+    assert certificates.is_issued_by_own_signer(own.read(tmp_path / "new").chain[0])
+
+
+@pytest.mark.extended
+async def test_certificate_that_is_renewed_during_the_request_is_kept(tmp_path):
+    async with run_peer_server(tmp_path) as server:
+        renewer = await start_member(server, tmp_path / "new", "voter")
+        holder, send = renewer.holder, renewer.send_request
+        renewed = replace(holder.credentials, chain=server.credentials.chain)
+
+        async def renew_and_send(*request) -> bytes:
+            holder.credentials = renewed
+            return await send(*request)
+
+        renewer.send_request = renew_and_send
+        assert await SignerRequester(renewer).request() == ""
+    assert holder.credentials.chain == renewed.chain
 
 
 @pytest.mark.parametrize("wrong", ["root", "key", "voter"])

@@ -9,7 +9,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ringrift.base.format import format_size
-from ringrift.base.writing import atomic_write, fsync_directory, is_disk_full
+from ringrift.base.privacy import make_private
+from ringrift.base.writing import PRIVATE, atomic_write, fsync_directory, is_disk_full
 from ringrift.node.data.backup.store import (
     BackupError,
     BackupUsageError,
@@ -20,6 +21,7 @@ from ringrift.node.data.backup.store import (
 )
 from ringrift.node.data.blobs import read_blocks
 
+FOLDERS = ("files", "manifests", "snapshots")
 MIN_FREE_BYTES = 1_000_000_000
 _UPLOAD_NAME = re.compile(r"\.(ringrift-)?[0-9a-f]{16}\.part(ial)?")
 ABANDONED_UPLOAD_S = 86_400
@@ -87,7 +89,9 @@ class FolderStore:
             if not is_small and shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
                 raise BackupError(f"{self._root} has less than {format_size(MIN_FREE_BYTES)} free")
             self._create_directory(target.parent)
-            with atomic_write(target) as file:
+            for folder in FOLDERS:  # An earlier release, or a copy, may have left them readable.
+                make_private(self._root / folder)
+            with atomic_write(target, mode=PRIVATE) as file:
                 file.writelines(blocks)
             if not name.startswith("files/"):  # These grow with the archive; a prune cleans them.
                 _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
@@ -99,7 +103,7 @@ class FolderStore:
     def _create_directory(self, directory: Path) -> None:
         if directory != self._root and not directory.is_dir():
             self._create_directory(directory.parent)
-            directory.mkdir(exist_ok=True)
+            directory.mkdir(0o700, exist_ok=True)
             fsync_directory(directory.parent)
 
     def _check_mounted(self) -> None:

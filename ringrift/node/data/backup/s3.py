@@ -64,6 +64,19 @@ CONCURRENT_PARTS = 2
 BLOCK_BYTES = 64 << 10
 
 
+def select_proxy_options(proxy: Proxy | None) -> "ClientConfig":
+    """Return the options that send S3 requests through `proxy`, and through no other."""
+    if proxy is None:
+        # Only an explicit proxy keeps the library from reading ALL_PROXY and HTTPS_PROXY.
+        return {"proxy_url": "http://unused.invalid", "proxy_excludes": "*,0.0.0.0/0,::/0"}
+    if proxy.scheme != "http":
+        raise BackupUsageError(
+            "S3 backups cannot use a SOCKS proxy: set peers.proxy to an http:// proxy"
+        )
+    # Through a proxy, the credential service would return the role of the proxy's machine.
+    return {"proxy_url": proxy.secret_url(), "proxy_excludes": "169.254.0.0/16,fd00:ec2::/32"}
+
+
 class BucketStore:
     """A `Store` at `s3://BUCKET/PREFIX`, with credentials from `environment`."""
 
@@ -84,13 +97,8 @@ class BucketStore:
         options: ClientConfig = {
             "allow_http": config.get("endpoint", "").startswith("http://"),
             "timeout": timedelta(days=1),
+            **select_proxy_options(proxy),
         }
-        if proxy is not None:
-            if proxy.scheme != "http":
-                raise BackupUsageError(
-                    "S3 backups cannot use a SOCKS proxy: set peers.proxy to an http:// proxy"
-                )
-            options["proxy_url"] = proxy.secret_url()
 
         def connect(read_timeout: timedelta, max_retries: int) -> S3Store:
             return S3Store.from_url(
