@@ -18,15 +18,20 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from ringrift.node.api.cache import ViewCache
+from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.create import create_cluster
+from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
 from ringrift.node.lifecycle.options import Options
+from ringrift.node.net import local_peer
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.node import Node
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, write_identity
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.service import Service
+from ringrift.node.services import builtin_models
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
@@ -161,6 +166,7 @@ def _no_sockets_or_gpus(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "bind", lambda self, address: None)
     monkeypatch.setattr(socket.socket, "listen", lambda self, backlog: None)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.setattr(local_peer, "is_own_connection", lambda *_: True)
 
 
 class CapturedAppError(Exception):
@@ -279,3 +285,23 @@ async def test_new_operator_route_is_refused_to_other_members(
 def test_route_that_modifies_cannot_be_open_to_readers(access: Access) -> None:
     with pytest.raises(ValueError, match="must be restricted to operators"):
         ApiRoute("POST", "/reset", Response(), access)
+
+
+async def test_builtin_importer_reads_the_current_ratings(tmp_path, monkeypatch) -> None:
+    compare = Mock(return_value=[])
+    monkeypatch.setattr(builtin_models, "list_configs_behind_builtin", compare)
+    async with build_node("standalone", tmp_path) as node:
+        rated = Mock()
+        monkeypatch.setattr(ViewCache, "models", property(lambda _: rated), raising=False)
+        monkeypatch.setattr(NodeContext, "is_leader", lambda _: True)
+        monkeypatch.setattr(type(node.context.replica), "state", Ledger.bootstrap().state)
+        services = node.context.services
+        (importer,) = (it for it in services if isinstance(it, builtin_models.BuiltinImporter))
+        await importer.import_missing()
+    assert compare.call_args.args[2] is rated.trends
+
+
+async def test_format_is_raised_through_the_proposer_that_saves_a_snapshot(tmp_path) -> None:
+    async with build_node("standalone", tmp_path) as node:
+        (loop,) = (it for it in node.context.supervisor._loops if it.name == "format")
+    assert isinstance(loop.body.__self__.propose, SnapshottingProposer)

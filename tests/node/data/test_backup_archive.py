@@ -122,10 +122,10 @@ def test_prune_needs_no_free_space(site: Site, monkeypatch, stays_full: bool) ->
     unneeded = site.archive(3)
     write = folder.atomic_write
 
-    def write_if_space(path: Path):
+    def write_if_space(path: Path, **options):
         if stays_full or any(map(Path.exists, unneeded)):
             raise OSError(errno.ENOSPC, "No space left on device")
-        return write(path)
+        return write(path, **options)
 
     monkeypatch.setattr(prune, "BATCH_FILES", 1)
     monkeypatch.setattr(folder, "atomic_write", write_if_space)

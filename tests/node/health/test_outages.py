@@ -1,5 +1,6 @@
 """Outages are reported quickly and with their cause, and planned restarts are not outages."""
 
+import dataclasses
 import re
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -245,6 +246,6 @@ def test_approval_names_the_member_that_a_machine_replaces(name, address, dead, 
 
 @pytest.mark.parametrize("lost", [0, 2])
 def test_files_that_no_member_holds_are_reported_as_lost(lost: int) -> None:
-    seen = observed(replicas=ReplicasView(9, 2, 0, lost, 0, lost=lost))
+    seen = dataclasses.replace(observed(), replicas=ReplicasView(9, 2, 0, lost, 0, lost=lost))
     problems = find_problems(Scan(cluster("a", "b").state, seen))
     assert ("files_lost" in {problem.kind for problem in problems}) == bool(lost)

@@ -24,8 +24,8 @@ async def raise_format(ledger: Ledger, data: Path) -> None:
 
 async def test_snapshot_has_the_previous_format_and_its_failure_blocks_the_upgrade(tmp_path):
     ledger = Ledger.bootstrap(NEWEST - 1)
-    ledger.do(JoinMember(node="n", name="n", boot_record=make_boot(2, supports=NEWEST)))
     ledger.publish(1)
+    ledger.do(JoinMember(node="n", name="n", boot_record=make_boot(2, supports=NEWEST)))
     digest = ledger.state.digest()
     with pytest.raises(OSError):
         await raise_format(ledger, tmp_path / "missing")

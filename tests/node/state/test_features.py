@@ -12,6 +12,7 @@ FORMAT_READERS = (
     "node/health/detectors/format_hold.py",  # Names the format that is held.
     "node/lifecycle/member.py",  # Announces the supported format.
     "node/raft/autopilot.py",  # Raises the format.
+    "node/lifecycle/format_snapshot.py",  # Names the file after the format.
     "node/services/environment.py",  # Passes the active format to the self-test of new code.
 )
 
