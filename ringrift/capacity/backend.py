@@ -27,6 +27,7 @@ class Instance:
         provider: The provider's name, once it is known.
         id: The provider's ID for the instance, once it is known.
         detail: The backend's own status, such as `PREEMPTED`.
+        is_provisioning: Whether it is billed, but its commands have not started yet.
     """
 
     name: str
@@ -36,6 +37,7 @@ class Instance:
     provider: str | None = None
     id: str | None = None
     detail: str = ""
+    is_provisioning: bool = False
 
 
 @dataclass(frozen=True, slots=True)

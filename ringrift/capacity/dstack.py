@@ -33,6 +33,7 @@ STOP_GRACE_S: Final = 4
 """dstack kills a task 10 s after it asks it to stop, and the node's last uploads may take 5 s."""
 TERMINATION_S: Final = 120
 """How long an instance is assumed to be billed after its run has finished."""
+PROVISIONING_STATUSES: Final = ("pending", "submitted", "provisioning")
 FINISHED_STATUSES: Final = ("done", "failed", "terminated")
 PROVIDER_NAMES: Final = {"vastai": "vast"}
 """The providers that `ringrift fleet providers` calls by another name."""
@@ -234,6 +235,7 @@ def _build_instance(run: _Run, now: float) -> Instance:
         provider=machine and PROVIDER_NAMES.get(machine.backend, machine.backend),
         id=machine and machine.instance_id,
         detail=submission.termination_reason or run.status,
+        is_provisioning=run.status in PROVISIONING_STATUSES,
     )
 
 

@@ -54,6 +54,7 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         token_id: The ID of its join token.
         since: When it entered its current `condition`.
         billed_s: The billed time that the backend last reported.
+        provisioning_s: The part of that time before its commands started.
         provider, instance_id, detail: The backend's latest description of the instance.
         node: The ID of its node, once that has started.
         is_voter: Whether an operator has made its node a voter.
@@ -71,6 +72,7 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     condition: Condition = "unlisted"
     since: float
     billed_s: _Amount = 0.0
+    provisioning_s: _Amount = 0.0
     provider: str | None = None
     instance_id: str | None = None
     detail: str = ""

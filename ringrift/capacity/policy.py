@@ -244,6 +244,8 @@ def _observe_launch(
             instance_id=instance.id or launch.instance_id,
             detail=instance.detail,
         )
+        if instance.is_provisioning:  # The budget has reserved only the overhead for this.
+            launch = replace(launch, provisioning_s=min(launch.billed_s, launch.overhead_s))
     if cluster is not None and (worker := cluster.workers.get(launch.name)) is not None:
         launch = replace(launch, node=worker.node, is_voter=worker.is_voter)
     return launch
@@ -316,7 +318,7 @@ def _find_fault(pool: Pool, launch: Launch, now: float) -> Reason | None:
             return "ended"
         case "unlisted" if elapsed_s >= UNLISTED_TIMEOUT_S:
             return "unlisted"
-        case "starting" if launch.billed_s >= pool.join_timeout_s:
+        case "starting" if launch.billed_s - launch.provisioning_s >= pool.join_timeout_s:
             return "not_joined"
         case "silent" if elapsed_s >= pool.silent_timeout_s:
             return "silent"

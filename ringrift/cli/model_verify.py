@@ -23,7 +23,6 @@ GUARANTEES = {
     "root": "the cluster chose this panel and its terms",
     "members": "weaker; the signers belong to the cluster, but may have chosen the panel and its "
     "terms themselves",
-    "signatures": "weakest; the keys may belong to anyone",
 }
 
 
@@ -36,7 +35,8 @@ def verify(
         Parameter(
             help="The root certificate of a cluster that you trust: a member's data directory, "
             "its `tls/root.pem`, or a file that holds a join token. A voter of that cluster must "
-            "have endorsed the certificate."
+            "have endorsed the certificate. Default: this machine's cluster, unless --members is "
+            "given."
         ),
     ] = None,
     members: Annotated[
@@ -51,7 +51,8 @@ def verify(
 ) -> None:
     """Check an exported model's promotion certificate, without contacting a node.
 
-    Exits with code 1 if the model is uncertified or its certificate is invalid.
+    Exits with code 1 if the model is uncertified, or its certificate is invalid or not from a
+    cluster that you trust.
     """
     from ringrift.ops.verification import NotCertifiedError, verify_model
 

@@ -26,6 +26,8 @@ def render_unit(spec: ServiceSpec) -> str:
     ]
     if is_system:
         lines += ["Wants=network-online.target", "After=network-online.target"]
+        # CUDA fails on an NVSwitch server until this has started. Elsewhere the line has no effect.
+        lines.append("After=nvidia-fabricmanager.service")
         # This directive has no escape for control characters, so use the nearest plain ancestor.
         mount = next(p for p in (spec.data, *spec.data.parents) if not _CONTROL.search(str(p)))
         lines.append(f"RequiresMountsFor={_quote_word(str(mount))}")

@@ -40,6 +40,7 @@ class NodePaths:
         self.join_addresses = data / "join-addresses.json"  # where `join` reached the cluster
         self.remote = data / "remote.json"  # the addresses that an operator or viewer connects to
         self.format_hold = data / FORMAT_HOLD_FILE  # keeps the state format while it exists
+        self.self_restart = data / "self-restart"  # when the node last restarted itself
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log
         self.model_list = data / "models.json"  # a non-voter's models, for use while it is stopped

@@ -50,6 +50,7 @@ class ControlContext:
         shares: Returns each configuration's share of self-play, derived from the ratings.
         models: The latest ratings, or None until they have been computed.
         is_recovering_files: Returns whether a node may yet recover lost files from a backup.
+        crowded_nodes: Returns the nodes that are near their disk floor.
     """
 
     state: ClusterState
@@ -63,6 +64,7 @@ class ControlContext:
     shares: Callable[[], Shares]
     models: ModelsView | None
     is_recovering_files: Callable[[], bool]
+    crowded_nodes: Callable[[], frozenset[str]] = frozenset[str]
 
     @property
     def pipeline(self) -> PipelineSettings:
@@ -134,7 +136,7 @@ def build_controllers(
         placement = ReplicaPlacement.from_state(ctx.state, ctx.unreachable())
         return [
             *compact_models(ctx.state, placement.count_missing),
-            *retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms),
+            *retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms, ctx.crowded_nodes()),
         ]
 
     def observe_candidates(ctx: ControlContext) -> Candidates:

@@ -1,11 +1,13 @@
 """Check the promotion certificate in an exported model, without contacting a node."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
 from ringrift.base.versions import explain_unreadable
+from ringrift.location.locate import Need, locate
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.registry.verification import Verification, verify_promotion
 from ringrift.train.base.header import HeaderError
@@ -37,13 +39,17 @@ def verify_model(
 
     Args:
         file: An exported model.
-        root: The root of a trusted cluster: a data directory, PEM file or token file.
+        root: The root of a trusted cluster: a data directory, PEM file or token file. Without
+            it and `members`, the root of this machine's cluster is used.
         members: A file with the output of `ringrift members --json`.
 
     Raises:
         NotCertifiedError: The model is uncertified, or its certificate is invalid.
         UserError: A file is unusable.
     """
+    hint = ""
+    if root is None and members is None and (root := _find_local_root()) is not None:
+        hint = f" It was checked against {root}. For another cluster's model, pass --root."
     trusted_root = None if root is None else _read_root(root)
     listed = None if members is None else _read_members(members)
     try:
@@ -69,9 +75,23 @@ def verify_model(
         )
     except CertificateError as error:
         raise NotCertifiedError(
-            f"The certificate in {file} is not accepted. {error}", model.sha256
+            f"The certificate in {file} is not accepted. {error}{hint}", model.sha256
         ) from error
+    if root is None and members is None:
+        raise NotCertifiedError(
+            f"The certificate in {file} is signed by unknown keys, and this machine is not in a "
+            "cluster. Pass --root with the root certificate of a cluster that you trust",
+            model.sha256,
+        )
     return certificate, endorsement, verification
+
+
+def _find_local_root() -> Path | None:
+    """Return the root certificate of this machine's cluster, if exactly one is readable."""
+    with suppress(UserError):
+        path = NodePaths(locate(None, None, lambda _: None, Need.CREDENTIALS)).tls / "root.pem"
+        return path if os.access(path, os.R_OK) else None
+    return None
 
 
 def _read_root(path: Path) -> bytes:

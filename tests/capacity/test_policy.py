@@ -111,6 +111,18 @@ def test_failed_start_backs_off_and_retries_with_one_worker() -> None:
     assert len(recovered.durations_s) == 2
 
 
+@pytest.mark.parametrize(("booted_s", "limit_s"), [(1_500, 3_300), (9_000, 5_400)])
+def test_join_timeout_excludes_provisioning_within_the_overhead(booted_s: int, limit_s: int):
+    ledger = replace(ONE, launches=(replace(ONE.launches[0], overhead_s=HOUR),))
+    for now in range(300, 9_000, 300):
+        instance = Instance(NAME, "running", now, is_provisioning=now <= booted_s)
+        result = plan(ledger, instance, now=now)
+        ledger = result.ledger
+        if result.stop:
+            break
+    assert (now, result.stop[0].reason) == (limit_s, "not_joined")
+
+
 def test_worker_is_drained_before_its_time_limit() -> None:
     result = plan(ONE, Instance(NAME, "running", 12 * HOUR - 300), seen=cluster())
     assert (result.drain[0].reason, result.stop, len(result.durations_s)) == ("time_limit", (), 1)

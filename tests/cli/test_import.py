@@ -41,6 +41,7 @@ from tests.support.cli import ringrift
 from tests.support.fake_node import FakeNode, fake_node
 from tests.support.node.state.cluster import Ledger
 from tests.support.paths import ROOT
+from tests.support.shards import invert_values
 from tests.support.train.legacy_games import PlayedGame, play_games, write_database, write_jsonl
 
 LEARN = ROOT / "tests/released/learn"
@@ -139,6 +140,12 @@ def test_json_reports_totals_and_errors(node: FakeNode, data: Path) -> None:
     result = msgspec.json.decode(done.stdout)
     assert (done.returncode, result["files"], result["imported"]) == (2, 2, 1)
     assert "missing.shard" in result["errors"][0]
+
+
+def test_shard_that_contradicts_its_outcomes_is_refused(node: FakeNode, data: Path, tmp_path):
+    header, games = read_shard(SHARD)
+    faulty = write_shard(tmp_path, header, list(map(invert_values, games)))
+    assert (run_import(faulty.path, data=data), node.actions) == (2, [])
 
 
 def test_source_defaults_to_the_file_name(node: FakeNode, data: Path) -> None:

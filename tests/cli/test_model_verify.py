@@ -60,10 +60,10 @@ def list_members(directory: Path, members=TERMS.members) -> Path:
 
 def test_valid_certificate_is_accepted(tmp_path: Path) -> None:
     model = export(tmp_path)
-    assert "3 of 4" in ringrift("models", "verify", model).stdout
-    for flags in ((), ("--members", list_members(tmp_path))):
-        result = json.loads(ringrift("models", "verify", model, *flags, "--json").stdout)
-        assert (result["sha256"], result["keys_checked"]) == (TERMS.candidate, bool(flags))
+    members = ("--members", list_members(tmp_path))
+    assert "3 of 4" in ringrift("models", "verify", model, *members).stdout
+    result = json.loads(ringrift("models", "verify", model, *members, "--json").stdout)
+    assert (result["sha256"], result["keys_checked"]) == (TERMS.candidate, True)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import datetime as dt
 import json
 import random
+import tempfile
 from pathlib import Path
 
 import msgspec
@@ -81,6 +82,18 @@ def test_root_is_read_from_a_directory_a_pem_file_or_a_token(tmp_path: Path, roo
     assert "valid, by v on 2026-01-02" in ringrift("models", "verify", model, "--root", root).stdout
 
 
+def test_without_options_only_the_local_cluster_is_trusted(tmp_path: Path, monkeypatch) -> None:
+    model = export(tmp_path, endorsement=endorse())
+    with tempfile.TemporaryDirectory(prefix="rr-") as home:
+        monkeypatch.setenv("HOME", home)
+        done = ringrift("models", "verify", model)
+        assert done.returncode == 1 and "unknown keys" in done.stderr
+        assert ringrift("init").returncode == 0
+        assert ringrift("models", "verify", model).returncode == 1
+        Path(home, ".local/share/ringrift/laptop/tls/root.pem").write_bytes(ROOT_PEM)
+        assert verify(model)["guarantee"] == "root"
+
+
 def test_invalid_root_exits_2(tmp_path: Path, root: Path) -> None:
     model = export(tmp_path, endorsement=endorse())
     tls = root / "tls"
@@ -92,7 +105,6 @@ def test_invalid_root_exits_2(tmp_path: Path, root: Path) -> None:
 
 def test_certificate_without_endorsement_has_a_weaker_guarantee(tmp_path: Path, root: Path) -> None:
     model, members = export(tmp_path), list_members(tmp_path)
-    assert verify(model)["guarantee"] == "signatures"
     assert verify(model, "--members", members)["guarantee"] == "members"
     assert "weaker" in ringrift("models", "verify", model, "--members", members).stdout
     assert ringrift("models", "verify", model, "--root", root).returncode == 1
@@ -257,8 +269,9 @@ def test_error_rate_is_limited() -> None:
 def test_lenient_settings_verify_if_the_games_meet_the_minimum(tmp_path: Path) -> None:
     terms = replace(TERMS, minimum_games=1, minimum_openings=1, distinct_share=0.0)
     model = export(tmp_path, certify(replace(EVIDENCE, terms=terms)))
-    assert len(verify(model)["weak_terms"]) == 3
-    assert "minimum_games is 1 (at least 40)" in ringrift("models", "verify", model).stdout
+    flags = ("--members", list_members(tmp_path))
+    assert len(verify(model, *flags)["weak_terms"]) == 3
+    assert "minimum_games is 1 (at least 40)" in ringrift("models", "verify", model, *flags).stdout
 
 
 @pytest.mark.extended

@@ -57,7 +57,9 @@ LOOPS = [
     ("signer autopilot", {"voter"}),
     ("standing autonomy backstop format-hold membership", ALL),
     ("consensus", MEMBERS),
-    ("worker answer-check leases copies retention", ALL),
+    ("worker answer-check leases", ALL),
+    ("self-restart", SERVERS),
+    ("copies retention", ALL),
     ("evidence-files", {"standalone", "voter"}),
     ("endorsements", {"voter"}),
     ("builtin-models", ALL - {"non-voter"}),
@@ -301,6 +303,7 @@ async def test_builtin_importer_reads_the_current_ratings(tmp_path, monkeypatch)
     assert compare.call_args.args[2] is rated.trends
 
 
+@pytest.mark.usefixtures("newest_format")
 async def test_format_is_raised_through_the_proposer_that_saves_a_snapshot(tmp_path) -> None:
     async with build_node("standalone", tmp_path) as node:
         (loop,) = (it for it in node.context.supervisor._loops if it.name == "format")

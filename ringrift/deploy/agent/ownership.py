@@ -47,7 +47,7 @@ _NODE_FILES: Rules = {
     r"lock|node\.sock|(profile|origin|format-hold|rescue-\d+\.snap)(\.tmp|\.partial)?": Owned.FILE,
     r"(identity\.json|intent)\.tmp|start\.lock": Owned.FILE,
     r"(alerts|backup|location|models|remote|restore|seeds|stranded)\.json(\.tmp)?": Owned.FILE,
-    r"format-\d+\.snap|join-addresses\.json|former-profile(\.tmp)?": Owned.FILE,
+    r"format-\d+\.snap|self-restart|join-addresses\.json|former-profile(\.tmp)?": Owned.FILE,
     r"((history|imports)\.sqlite|history\.damaged-\d+)(-wal|-shm|-journal)?": Owned.FILE,
     r"(node\.jsonl|sentinel\.jsonl|up\.log)(\.\d+)?": Owned.FILE,
     r"log(\.(draft|damaged|[0-9a-f]{32})(\.\d+)?)?|incomplete-log-\d+": {

@@ -15,6 +15,8 @@ SAMPLE_BYTES_PER_SHARD_BYTE: Final = 6.5
 """The size of a shard's cached samples. It is 4.6 on the small boards, and 6.5 on the large."""
 _SAMPLE_FRACTION: Final = SAMPLE_BYTES_PER_SHARD_BYTE / (1 + SAMPLE_BYTES_PER_SHARD_BYTE)
 """The samples' part of the budget. The rest holds the shards from which they are built."""
+SELFPLAY_FLOOR_FACTOR: Final = 1.1
+"""Self-play stops this far above the floor, so that training can still use the games that exist."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,14 @@ class DiskBudget:
     def total_bytes(self) -> int:
         reclaimable = sum(self.sample_bytes.values()) + self.download_bytes
         return max(0, self.free_bytes + reclaimable - self.floor_bytes) // 2
+
+    @property
+    def shortfall_bytes(self) -> int:
+        """The space that self-play lacks, once the caches have shrunk to their budget."""
+        reclaimable = sum(self.sample_bytes.values()) + self.download_bytes
+        # The budget takes half of the space above the floor.
+        needed = self.floor_bytes * (2 * SELFPLAY_FLOOR_FACTOR - 1)
+        return max(0, round(needed) - self.free_bytes - reclaimable)
 
     @property
     def sample_limit(self) -> int:

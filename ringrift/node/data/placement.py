@@ -7,7 +7,7 @@ because they read most files.
 
 import zlib
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
@@ -196,12 +196,14 @@ class RetentionPolicy:
         obsolete: Files that are deleted as soon as they are not needed.
         spare_bytes: The size limit for all other files.
         budget: The node's disk budget, which may lower that limit.
+        thinnable: Needed files that a nearly full disk may delete, in that order.
     """
 
     needed: AbstractSet[str]
     obsolete: AbstractSet[str]
     spare_bytes: int
     budget: DiskBudget | None = None
+    thinnable: Sequence[str] = ()
 
     def list_unneeded(self, files: Iterable[StoredFile]) -> list[StoredFile]:
         """Return the files that may be deleted.
@@ -214,7 +216,8 @@ class RetentionPolicy:
 def select_for_deletion(
     files: Iterable[StoredFile], policy: RetentionPolicy, now_s: float
 ) -> list[str]:
-    """Return the obsolete files, and the oldest unneeded files that exceed the size limit."""
+    """Return the obsolete files, the oldest unneeded files beyond the limit, and thinned models."""
+    files = list(files)
     unneeded = policy.list_unneeded(files)
     limit = policy.spare_bytes
     if policy.budget is not None:
@@ -228,4 +231,20 @@ def select_for_deletion(
         total_bytes += file.bytes
         if total_bytes > limit and now_s - file.at_s >= MIN_RETENTION_S:
             selected.append(file.sha256)
+    return [*selected, *_select_thinned(files, policy, sum(file.bytes for file in unneeded))]
+
+
+def _select_thinned(
+    files: Iterable[StoredFile], policy: RetentionPolicy, unneeded_bytes: int
+) -> list[str]:
+    """Return the models to delete if even the caches and unneeded files cannot make room."""
+    if policy.budget is None or not policy.thinnable:
+        return []
+    missing_bytes = replace(policy.budget, download_bytes=unneeded_bytes).shortfall_bytes
+    sizes = {file.sha256: file.bytes for file in files if file.links == 1}
+    selected: list[str] = []
+    for sha256 in policy.thinnable:
+        if missing_bytes > 0 and sha256 in sizes:
+            missing_bytes -= sizes[sha256]
+            selected.append(sha256)
     return selected

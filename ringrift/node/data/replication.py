@@ -24,6 +24,7 @@ from ringrift.node.data.placement import (
     select_for_deletion,
 )
 from ringrift.node.data.stranded import FILE_KIND_LABELS
+from ringrift.node.data.thinning import order_for_thinning
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.membership.liveness import REPLICATION_TIMEOUT_S, find_down_nodes
 from ringrift.node.membership.swim import MemberStatus
@@ -114,7 +115,11 @@ class Replication:
         self, in_use: Iterable[str], spare_bytes: int, budget: DiskBudget | None = None
     ) -> RetentionPolicy:
         """Return a policy that keeps needed and `in_use` files, plus `spare_bytes` of extras."""
-        return RetentionPolicy(self.needed | set(in_use), self.obsolete, spare_bytes, budget)
+        in_use = set(in_use)
+        is_short = budget is not None and budget.shortfall_bytes > 0
+        former = order_for_thinning(self.state()) if is_short else []
+        thinnable = [sha256 for sha256 in former if sha256 not in in_use]
+        return RetentionPolicy(self.needed | in_use, self.obsolete, spare_bytes, budget, thinnable)
 
     async def run(self, reporter: LoopReporter) -> None:
         """Scan for missing replicas, transfer files and report local changes until cancelled."""

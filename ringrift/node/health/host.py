@@ -1,12 +1,9 @@
 """Monitor the host's CPU, memory, disk and GPUs without blocking the event loop."""
 
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from importlib import import_module
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import psutil
@@ -22,20 +19,11 @@ from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_memory, ge
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
-from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, Gpu, SoftState
+from ringrift.train.base.nvml import GpuReading, query_gpus
+from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, SoftState
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import ProblemView
 
-MAX_GPU_NAME_CHARS = 64
-TEMPERATURE_GPU = 0
-THRESHOLD_SLOWDOWN = 1
-"""NVML sensor and threshold identifiers."""
-COMPUTE_MODE_EXCLUSIVE_PROCESS = 3
-OS_MANAGED_GPUS = ("GH200", "GB200", "GB300")
-"""GPUs whose memory the operating system manages, so that NVML counts cached files as used.
-
-For other GPUs, the total is more reliable, because a container sees only its own processes.
-"""
 MAX_OPEN_FILES_FRACTION = 0.8
 """Fraction of the open-file limit at which to warn, before connections start to fail."""
 MIN_GPU_FREE_BYTES = 1_000_000_000
@@ -44,136 +32,6 @@ MIN_GPU_FREE_BYTES = 1_000_000_000
 This is an absolute size because 4% of a large GPU fits several processes, and because PyTorch's
 caching allocator holds on to unused memory.
 """
-
-
-@dataclass(frozen=True, slots=True)
-class GpuReading:
-    """One reading of a GPU or MIG instance.
-
-    A value is None if NVML does not report it, such as the utilization of a MIG instance.
-
-    Attributes:
-        throttle_c: The temperature at which the GPU starts to throttle.
-        number: The device index. MIG instances share the index of their GPU.
-        id: The UUID of the GPU or MIG instance.
-        is_exclusive: Whether its compute mode admits only one process.
-        process_bytes: The memory that its processes use, if NVML reports that for all of them.
-    """
-
-    name: str
-    busy_percent: float | None = None
-    memory_used_bytes: int | None = None
-    memory_bytes: int | None = None
-    temperature_c: int | None = None
-    throttle_c: int | None = None
-    number: int = 0
-    id: str = ""
-    is_exclusive: bool = False
-    process_bytes: int | None = None
-
-    @property
-    def usage(self) -> Gpu | None:
-        """The usage to report to other nodes, or None if any value is unknown."""
-        busy = self.busy_percent
-        used = self.memory_used_bytes
-        size = self.memory_bytes
-        return None if busy is None or used is None or size is None else Gpu(busy, used, size)
-
-    def matches(self, name: str) -> bool:
-        """Return whether a device index or UUID prefix identifies this GPU."""
-        is_id = name.startswith(("GPU-", "MIG-"))
-        return self.id.startswith(name) if is_id else name == str(self.number)
-
-    def is_selected_by(self, visible: str) -> bool:
-        """Return whether a CUDA_VISIBLE_DEVICES value includes this GPU."""
-        return any(self.matches(name.strip()) for name in visible.split(","))
-
-
-def query_gpus(library: Any = None) -> tuple[GpuReading, ...]:
-    """Read every GPU that responds. A GPU in MIG mode is replaced by its instances.
-
-    The result is empty if there is no GPU, no driver or no `pynvml` package, which can be missing
-    if a checkout was updated without reinstalling.
-
-    Args:
-        library: The NVML binding. Defaults to `pynvml`.
-    """
-    if library is None:
-        try:
-            library = import_module("pynvml")
-        except ImportError:
-            return ()
-    try:
-        library.nvmlInit()
-    except library.NVMLError:
-        return ()
-    try:
-        numbers = range(library.nvmlDeviceGetCount())
-        return tuple(device for number in numbers for device in _read_instances(library, number))
-    except library.NVMLError:
-        return ()
-    finally:
-        library.nvmlShutdown()
-
-
-def _read_instances(library: Any, number: int) -> Iterator[GpuReading]:
-    """Yield a GPU or its MIG instances, or nothing if the GPU does not respond."""
-    try:
-        handle = library.nvmlDeviceGetHandleByIndex(number)
-        whole = _read_device(library, handle, number)
-    except library.NVMLError:
-        return
-    try:
-        mig_enabled = bool(library.nvmlDeviceGetMigMode(handle)[0])
-        parts = range(library.nvmlDeviceGetMaxMigDeviceCount(handle) if mig_enabled else 0)
-    except library.NVMLError:  # Most GPUs do not support MIG.
-        mig_enabled = False
-        parts = range(0)
-    if not mig_enabled:
-        yield whole
-    for part in parts:
-        with suppress(library.NVMLError):  # Some instance slots may be empty.
-            readings = _read_device(
-                library, library.nvmlDeviceGetMigDeviceHandleByIndex(handle, part), number
-            )
-            yield replace(readings, temperature_c=whole.temperature_c, throttle_c=whole.throttle_c)
-
-
-def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
-    """Read one NVML device. Raises `NVMLError` if even its name is unavailable."""
-    name = _decode(library.nvmlDeviceGetName(handle))
-
-    def try_query(query: Callable[[], Any]) -> Any:
-        try:
-            return query()
-        except (library.NVMLError, AttributeError):  # Newer bindings drop deprecated functions.
-            return None
-
-    memory = try_query(lambda: library.nvmlDeviceGetMemoryInfo(handle))
-    load = try_query(lambda: library.nvmlDeviceGetUtilizationRates(handle))
-    temperature = try_query(lambda: library.nvmlDeviceGetTemperature(handle, TEMPERATURE_GPU))
-    threshold = try_query(
-        lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN)
-    )
-    mode = try_query(lambda: library.nvmlDeviceGetComputeMode(handle))
-    processes = try_query(lambda: library.nvmlDeviceGetComputeRunningProcesses(handle))
-    sizes: list[Any] = [None] if processes is None else [it.usedGpuMemory for it in processes]
-    return GpuReading(
-        name=name[:MAX_GPU_NAME_CHARS] or "unnamed",
-        busy_percent=None if load is None else float(load.gpu),
-        memory_used_bytes=None if memory is None else int(memory.used),
-        memory_bytes=None if memory is None else int(memory.total),
-        temperature_c=None if temperature is None else int(temperature),
-        throttle_c=None if threshold is None else int(threshold),
-        number=number,
-        id=_decode(try_query(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
-        is_exclusive=mode == COMPUTE_MODE_EXCLUSIVE_PROCESS,
-        process_bytes=None if None in sizes else sum(sizes),
-    )
-
-
-def _decode(value: Any) -> str:
-    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
 TORCH_TIMEOUT_S = 30.0
@@ -186,18 +44,19 @@ sys.exit(0 if is_gpu_usable() else {EXIT_NO_CUDA})
 """
 
 
-def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
+def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT, *, if_unknown: bool = True) -> bool:
     """Return whether PyTorch can use the GPUs that the driver lists.
 
     A CPU-only build cannot, nor can a build that needs a newer driver. An inconclusive probe, such
-    as a timeout on a slow disk, returns True; the first training job then reveals any problem.
+    as a timeout on a slow disk, returns `if_unknown`. At startup, the self-test then reveals any
+    problem.
     """
     try:
         command = [*PYTHON, "-c", program]
         result = run_command(command, timeout_s=TORCH_TIMEOUT_S, cwd=existing_cwd())
     except RunError:
-        return True
-    return result.returncode != EXIT_NO_CUDA
+        return if_unknown
+    return result.returncode == 0 or (if_unknown and result.returncode != EXIT_NO_CUDA)
 
 
 def diagnose_host(
@@ -221,8 +80,7 @@ def diagnose_host(
         if temperature is not None and threshold is not None and temperature >= threshold:
             because = f"{device.name} is at {temperature} °C and throttles at {threshold} °C"
             return kinds.GPU_HOT.build(because)
-        is_shared = any(model in device.name for model in OS_MANAGED_GPUS)
-        used = device.process_bytes if is_shared else device.memory_used_bytes
+        used = device.process_bytes if device.is_os_managed else device.memory_used_bytes
         size = device.memory_bytes
         free = None if used is None or size is None else size - used
         if free is not None and free < MIN_GPU_FREE_BYTES:

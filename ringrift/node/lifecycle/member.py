@@ -15,7 +15,7 @@ import msgspec
 from msgspec import UNSET
 
 from ringrift.build import build_id
-from ringrift.node.health.host import GpuReading, query_gpus, torch_can_use_gpus
+from ringrift.node.health.host import torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
@@ -29,6 +29,7 @@ from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator, select_visible_gpus
+from ringrift.train.base.nvml import GpuReading, query_gpus
 from ringrift.wire.join import Timing
 
 LEAVE_TIMEOUT_S = 2.0

@@ -25,6 +25,12 @@ def scoped_circuit_name(operation: str, scope: str) -> str:
     return f"{operation}{_SCOPE_SEPARATOR}{scope}"
 
 
+def split_circuit_name(name: str) -> tuple[str, str | None]:
+    """Return a breaker's operation and, if it has one, its scope."""
+    operation, _, scope = name.partition(_SCOPE_SEPARATOR)
+    return operation, scope or None
+
+
 @dataclass(frozen=True, slots=True)
 class BackoffPolicy:
     """How a breaker's delay grows.
@@ -117,7 +123,7 @@ class CircuitBreakers:
     def reset(self, name: str | None = None) -> None:
         """Close the named breaker and its scoped breakers, or all breakers if `name` is None."""
         for known in list(self._circuits):
-            if name in (None, known, known.partition(_SCOPE_SEPARATOR)[0]):
+            if name in (None, known, split_circuit_name(known)[0]):
                 self.forget(known)
 
     def counts(self, now: float) -> tuple[int, int]:

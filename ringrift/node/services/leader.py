@@ -9,6 +9,7 @@ import trio
 
 from ringrift.node.context import NodeContext
 from ringrift.node.controllers import ControlContext, Controller, build_controllers
+from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
 from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
@@ -151,6 +152,9 @@ class ControllerService(Service):
             shares=self._views.compute_shares,
             models=self._views.cache.models,
             is_recovering_files=self._backups.recovery_is_pending,
+            crowded_nodes=lambda: find_crowded_nodes(
+                node.state(), node.list_soft_states(), node.find_full_disks()
+            ),
         )
 
     def _find_blocked_nodes(self, kind: Kind) -> frozenset[str]:

@@ -1,7 +1,8 @@
 """List the files that the cluster still needs and the nodes that hold them.
 
 These are the indexed shards, the models used for self-play, matches or rollback, the optimizer
-states that training may resume from, and the evidence files. All other files can be deleted.
+states that training may resume from, the evidence files, and the former champions that a member
+still holds. All other files can be deleted.
 """
 
 from collections.abc import Iterator
@@ -41,8 +42,23 @@ def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
             yield NeededFile(model.provenance.state, "optimiser", model.state_holders)
     for file in list(tables.models.evidence_files.values()):
         yield NeededFile(file.sha256, "evidence", file.copies)
+    members = {row.id for row in tables.members.nodes()}
+    in_use = {model.sha256 for model in weights}
+    for model in list_served_models(tables):
+        if model.sha256 not in in_use and not members.isdisjoint(model.holders):
+            yield NeededFile(model.sha256, "network", model.holders)
     for shard in tuple(tables.shards.rows.values()):
         yield NeededFile(shard.facts.sha256, "shard", shard.holders)
+
+
+def list_served_models(tables: Tables) -> list[Model]:
+    """Return the models that hold or have held a title. No transition depends on this list."""
+    served: dict[str, None] = {}
+    for config in tables.configs.rows:
+        served |= dict.fromkeys(it.sha256 for it in tables.models.with_verdict(config, "promoted"))
+        for title in get_titles(tables.configs, config).values():
+            served |= dict.fromkeys(filter(None, (title.holder, *title.former, *title.rolled_back)))
+    return [tables.models.rows[sha256] for sha256 in served if sha256 in tables.models.rows]
 
 
 def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:

@@ -375,6 +375,10 @@ class ClusterState:
         """Return the models whose weights the cluster still needs."""
         return files.find_models_in_use(self._tables)[0]
 
+    def list_served_models(self) -> list[Model]:
+        """Return the current and former champions."""
+        return files.list_served_models(self._tables)
+
     def available_models(self, unreachable: AbstractSet[str]) -> AbstractSet[str]:
         """Return the hashes of retained models that have a reachable replica."""
         if self.parameters.current.format < REPLICA_TRACKING:

@@ -5,6 +5,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from ringrift.base.format import format_size
+from ringrift.node.data.disk_budget import SELFPLAY_FLOOR_FACTOR
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.resilience import TIERS, Tier
 from ringrift.node.state.shards import MAX_SHARD_COST_MS
@@ -29,8 +30,6 @@ class Slots:
 
 JOB_MEMORY_BYTES = 1_000_000_000
 """The approximate memory use of one job process."""
-TRAINING_FLOOR_FACTOR = 1.25
-"""Closer to the disk floor, a window would be too small to train on, so the node only plays."""
 
 
 def plan_slots(cores: int, requested: int, threads: int, memory_bytes: int) -> Slots:
@@ -85,7 +84,7 @@ def decide_admission(
         tier: Memory pressure. WARNING blocks preemptible work and CRITICAL blocks all work.
             Running jobs continue until EMERGENCY, when `MemoryShedder` stops them one by one.
         disk_free_bytes: The free disk space.
-        disk_floor_bytes: The free disk space required to claim work. Training needs a quarter more.
+        disk_floor_bytes: The free disk space required to claim work. Self-play needs a tenth more.
         quarantine: The problem with this node's replica of the state, if any.
         disk_use: What takes the most space on the disk, if that is known.
     """
@@ -95,9 +94,9 @@ def decide_admission(
         return Admission((), BlockReason(BlockCode.DRAINING).encode(), draining=stop_jobs)
     if reason := _describe_disk_shortage(disk_free_bytes, disk_floor_bytes, disk_use):
         return Admission((), reason)
-    training_bytes = round(TRAINING_FLOOR_FACTOR * disk_floor_bytes)
-    if reason := _describe_disk_shortage(disk_free_bytes, training_bytes, disk_use):
-        kinds = tuple(kind for kind in kinds if kind != "training")
+    selfplay_bytes = round(SELFPLAY_FLOOR_FACTOR * disk_floor_bytes)
+    if reason := _describe_disk_shortage(disk_free_bytes, selfplay_bytes, disk_use):
+        kinds = tuple(kind for kind in kinds if kind != "selfplay")
     if tier is None or TIERS.index(tier) < TIERS.index("WARNING"):
         return Admission(kinds, reason)
     reason = BlockReason(BlockCode.MEMORY, tier).encode()

@@ -68,6 +68,7 @@ from ringrift.node.worker.workspace import (
     add_shard_metrics,
     claim_directory,
 )
+from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.wire.job import (
     FETCH_UNIT,
     Failed,
@@ -469,6 +470,9 @@ class Attempt:
         path = Path(line.path)
         if path.parent != self.claim_dir.out:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
+        if contradiction := await self._blocking(partial(find_value_contradiction, path)):
+            await self._blocking(path.unlink)
+            raise JobError(f"shard {line.sha256[:8]} was discarded: {contradiction}")
         facts = await self._blocking(partial(add_shard_metrics, facts, path, self._features))
         if self._features.shard_costs and facts.stats is not UNSET and line.cpu_seconds is not None:
             gpus = len(self._workspace.devices.available)

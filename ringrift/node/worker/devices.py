@@ -4,14 +4,13 @@ from collections import Counter
 from collections.abc import Generator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
-from itertools import takewhile
 
-from ringrift.node.health.host import GpuReading
 from ringrift.node.runtime.gpu_features import GpuCheckReport, list_disabled_features
 from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker.kinds import get_job_handler, job_kind
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE as VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.gpus import format_cuda_unavailable
+from ringrift.train.base.nvml import GpuReading
 from ringrift.wire.job import Failed, Finished, GpuFeature, JobSpec
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import GpuView
@@ -29,10 +28,13 @@ def select_visible_gpus(
         visible_devices: The value of `CUDA_VISIBLE_DEVICES` (indexes or UUIDs), if it is set. As
             in CUDA, the list ends at the first unknown entry.
     """
-    if visible_devices is None:
-        return tuple(gpu.id or str(gpu.number) for gpu in detected)
-    names = (part.strip() for part in visible_devices.split(","))
-    return tuple(takewhile(lambda name: any(gpu.matches(name) for gpu in detected), names))
+    selected = list(detected) if visible_devices is None else []
+    for name in [] if visible_devices is None else visible_devices.split(","):
+        if (gpu := next((it for it in detected if it.matches(name.strip())), None)) is None:
+            break
+        selected.append(gpu)
+    # CUDA numbers the fastest GPU first, and NVML by bus, so only a UUID means the same to both.
+    return tuple(dict.fromkeys(gpu.id or str(gpu.number) for gpu in selected))
 
 
 def choose_training_gpus(
@@ -105,6 +107,11 @@ class GpuAllocator:
         """The memory of the smallest available GPU, if it is known."""
         usable = (gpu for gpu in self._detected if any(map(gpu.matches, self.available)))
         return min((gpu.memory_bytes for gpu in usable if gpu.memory_bytes), default=None)
+
+    def has_untried(self, visible: Sequence[str]) -> bool:
+        """Return whether a restart could add a GPU, provided that CUDA works now."""
+        is_new = any(gpu not in self._job_counts for gpu in visible)
+        return is_new or (bool(visible) and self._failed.issuperset(visible))
 
     def apply_self_test(self, report: GpuCheckReport) -> None:
         """Apply a test of all GPUs or, later, of the `busy` GPUs, and allow work to start."""

@@ -43,6 +43,7 @@ from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.data.shards import RecordError, read_metrics, read_shard
+from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.wire import game_files
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine
@@ -463,6 +464,10 @@ class JobRecovery:
         written_ms = 1000 * (await self._blocking(path.stat)).st_mtime
         if written_ms < self._dedup_horizon_ms(facts.config):
             log.warning("recovered shard is too old to register", shard=path.stem)
+            await self._blocking(path.unlink)
+            return 0
+        if contradiction := await self._blocking(partial(find_value_contradiction, path)):
+            log.error("recovered shard was discarded", reason=contradiction)
             await self._blocking(path.unlink)
             return 0
         measured = await self._blocking(partial(add_shard_metrics, facts, path, self._features()))

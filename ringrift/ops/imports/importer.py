@@ -26,6 +26,7 @@ from ringrift.train.base.header import has_lookahead, read_lookahead_version
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.run_ids import derive_run_id
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard
+from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.train.runner.importer import ImportedModel, ImportedShard
 from ringrift.wire.actions import ActionReply, ImportGames, ImportNetwork, Shard
 from ringrift.wire.decoding import convert
@@ -174,6 +175,8 @@ class Importer:
         if (known := self._state.shards.rows.get(sha256)) is not None and not known.dropped:
             return self._repair({sha256: path}, "these games")
         header, games = read_shard(path, sha256)
+        if contradiction := find_value_contradiction(path):
+            raise NotImportedError(f"The shard is faulty: {contradiction}.")
         selected = self._deduplicator.select(header, games)
         if known is not None or selected is None:
             raise self._build_duplicate_error(header)

@@ -26,7 +26,8 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.base.forking import ForkSafeLock
-from ringrift.train.base.gpus import GPU_FULL_PATTERNS
+from ringrift.train.base.gpus import GPU_FULL_PATTERNS, assigned_gpus
+from ringrift.train.base.nvml import query_gpus
 
 GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
 """Batch sizes for which CUDA graphs are captured. Larger batches are split.
@@ -82,7 +83,11 @@ def limit_training_memory() -> None:
     Otherwise PyTorch's cache keeps all that a batch has touched, even if that batch did not fit.
     """
     free_bytes, total_bytes = torch.cuda.mem_get_info()
-    available = free_bytes + torch.cuda.memory_reserved()
+    assigned = assigned_gpus()
+    gpu = next((it for it in query_gpus() if not assigned or it.matches(assigned[0])), None)
+    if gpu is not None and gpu.is_os_managed:
+        free_bytes = max(free_bytes, total_bytes - (gpu.process_bytes or 0))
+    available = min(total_bytes, free_bytes + torch.cuda.memory_reserved())
     spared = min(INFERENCE_MEMORY_FRACTION * total_bytes, available / 2)
     cast(Any, torch.cuda).set_per_process_memory_fraction((available - spared) / total_bytes)
 
@@ -116,10 +121,18 @@ def _create_streams() -> tuple[torch.cuda.Stream, torch.cuda.Stream]:
 def _create_graph_pool() -> tuple[Any, torch.cuda.CUDAGraph]:
     """Return the process's graph memory pool, and the permanent graph that keeps it alive."""
     pool, keeper = torch.cuda.graph_pool_handle(), torch.cuda.CUDAGraph()
-    _, capture_stream = _create_streams()
-    with _pause_garbage_collection(), torch.cuda.graph(keeper, pool=pool, stream=capture_stream):
+    with _capture(keeper, pool):
         torch.zeros(1, device="cuda")
     return pool, keeper
+
+
+@contextmanager
+def _capture(graph: torch.cuda.CUDAGraph, pool: Any) -> Generator[None]:
+    _, stream = _create_streams()
+    # In the default mode, a copy by another thread's evaluator would abort the capture.
+    capture = torch.cuda.graph(graph, pool=pool, stream=stream, capture_error_mode="thread_local")
+    with _pause_garbage_collection(), capture:
+        yield
 
 
 @contextmanager
@@ -141,14 +154,14 @@ def capture_graph(forward: Forward, given: Tensor) -> Replay:
     They all write to the random generator's state, which the first capture creates. Before
     pytorch/pytorch#172706, a state from inference mode cannot be written outside that mode.
     """
-    side_stream, capture_stream = _create_streams()
+    side_stream, _ = _create_streams()
     side_stream.wait_stream(torch.cuda.current_stream())
     with torch.cuda.stream(side_stream):  # warm up: select algorithms and allocate memory
         for _ in range(_WARMUP_RUNS):
             forward(given)
     torch.cuda.current_stream().wait_stream(side_stream)
     (pool, _), graph = _create_graph_pool(), torch.cuda.CUDAGraph()
-    with _pause_garbage_collection(), torch.cuda.graph(graph, pool=pool, stream=capture_stream):
+    with _capture(graph, pool):
         outputs = forward(given)
 
     @torch.inference_mode()

@@ -259,6 +259,11 @@ class _Body(msgspec.Struct, frozen=True, array_like=True):
     games: tuple[PackedGame, ...]
 
 
+class _RawGamesBody(msgspec.Struct, frozen=True, array_like=True):
+    header: msgspec.Raw
+    games: tuple[msgspec.Raw, ...]
+
+
 class _MetricsOnlyBody(msgspec.Struct, frozen=True, array_like=True):
     header: msgspec.Raw
     games: msgspec.Raw
@@ -411,6 +416,17 @@ def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list
     except ValueError as error:
         raise RecordError(f"shard {path} is invalid: {error}") from error
     return header, games
+
+
+def read_game_sample(path: Path, limit: int) -> list[GameRecord]:
+    """Decode up to `limit` evenly spaced games, or none if the shard is invalid."""
+    try:
+        _, packed = unseal("shard", read_artifact(path), _SUPPORTED_VERSIONS)
+        games = msgpack_decoder(_RawGamesBody).decode(packed).games
+        sample = games[:: max(1, math.ceil(len(games) / limit))]
+        return [_unpack_game(msgpack_decoder(PackedGame).decode(game)) for game in sample]
+    except ValueError:
+        return []
 
 
 def read_metrics(path: Path) -> tuple[ShardQuality | None, GameStats | None]:

@@ -202,8 +202,8 @@ DISK_FULL = _node(
     "disk_full",
     "problem",
     "{name} is out of disk space",
-    "A node has less free space than `node.disk_floor_bytes`. Up to a quarter above that, it "
-    "plays but does not train, which is a warning.",
+    "A node has less free space than `node.disk_floor_bytes`. Up to a tenth above that, it "
+    "trains but starts no self-play, which is a warning.",
     effect="it cannot claim work",
     fix=(FixStep("Free disk space on {name}, or lower its node.disk_floor_bytes"),),
     clear_after_s=60.0,

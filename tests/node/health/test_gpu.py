@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 import torch
 
-from ringrift.node.health.host import GpuReading, diagnose_host, query_gpus, torch_can_use_gpus
+from ringrift.node.health.host import diagnose_host, torch_can_use_gpus
+from ringrift.train.base.nvml import GpuReading, query_gpus
 from ringrift.wire.peer import Gpu
 
 GB = 1_000_000_000
@@ -88,7 +89,17 @@ SECOND = replace(HEALTHY_GPU, number=1, id="GPU-1")
 def test_query_returns_gpu_name_and_metrics() -> None:
     library = FakeNvml()
     assert query_gpus(library) == (HEALTHY_GPU,)
-    assert library.open == 0
+
+
+def test_library_is_initialized_once_and_again_after_an_error() -> None:
+    library = FakeNvml()
+    query_gpus(library)
+    library.fails = "init"
+    assert (query_gpus(library), library.open) == ((HEALTHY_GPU,), 1)
+    library.fails = "handle"
+    assert (query_gpus(library), library.open) == ((), 0)
+    library.fails = ""
+    assert (query_gpus(library), library.open) == ((HEALTHY_GPU,), 1)
 
 
 def test_failing_gpu_does_not_hide_the_others() -> None:

@@ -10,8 +10,8 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.health.host import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
+from ringrift.train.base.nvml import GpuReading
 from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.process import PROFILE, NodeProcess, games
 from tests.support.node.state.cluster import join_command

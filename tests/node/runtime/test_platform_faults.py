@@ -20,6 +20,7 @@ from ringrift.node.runtime.preflight import require_usable
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.ops.node_processes import find_node_processes
+from ringrift.train.base.nvml import GpuReading
 from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock
 
@@ -59,7 +60,7 @@ def test_unmounted_disk_is_temporary_and_a_wrong_file_is_not(tmp_path, is_unmoun
     [("GH200", 3, False), ("GH200", 96, True), ("H100", 3, True)],
 )
 def test_cached_files_are_not_a_gpu_memory_shortage(name, process_gb, is_short) -> None:
-    gpu = host.GpuReading(f"NVIDIA {name}", 0, 96 << 30, 96 << 30, process_bytes=process_gb << 30)
+    gpu = GpuReading(f"NVIDIA {name}", 0, 96 << 30, 96 << 30, process_bytes=process_gb << 30)
     assert (host.diagnose_host([gpu], 5, 1024) is not None) == is_short
 
 

@@ -4,16 +4,15 @@ import math
 
 import pytest
 
-from ringrift.node.data.disk_budget import DiskBudget
+from ringrift.node.data.disk_budget import SELFPLAY_FLOOR_FACTOR, DiskBudget
 from ringrift.node.pipeline.selfplay import usage
 from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.sim.pipeline.hardware import host
 from ringrift.node.sim.pipeline.hardware.fleets import FLEETS, GB
 from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
-from ringrift.node.worker.admission import TRAINING_FLOOR_FACTOR
 
-SPARE_BYTES = (TRAINING_FLOOR_FACTOR - 1) * 10 * GB
+SPARE_BYTES = (SELFPLAY_FLOOR_FACTOR - 1) * 10 * GB
 """The free space that training needs above a server's disk floor of 10 GB."""
 
 

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.health.host import GpuReading
 from ringrift.node.worker.devices import GpuAllocator, choose_training_gpus, select_visible_gpus
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.train.base.gpus import format_cuda_unavailable
+from ringrift.train.base.nvml import GpuReading
 from ringrift.wire.job import (
     EvaluationJob,
     Failed,
@@ -40,10 +40,10 @@ def make_gpus(count: int) -> tuple[GpuReading, ...]:
     [
         (0, None, ()),
         (2, None, ("GPU-0c", "GPU-1c")),
-        (8, "2, 3", ("2", "3")),
-        (8, "GPU-5", ("GPU-5",)),
+        (8, "2, 3", ("GPU-2c", "GPU-3c")),
+        (8, "GPU-5", ("GPU-5c",)),
         (8, "", ()),  # An empty value hides all GPUs.
-        (8, "1,-1,2", ("1",)),  # CUDA stops at the first invalid entry.
+        (8, "1,-1,2", ("GPU-1c",)),  # CUDA stops at the first invalid entry.
         (0, "0", ()),  # The variable is set on a machine without GPUs.
     ],
 )

@@ -99,9 +99,9 @@ def test_downloads_use_what_the_sample_caches_leave(samples, kept):
 
 
 @pytest.mark.parametrize(
-    ("free", "kinds"), [(999, set()), (1_000, {"selfplay", "evaluation"}), (1_250, set(WORK_KINDS))]
+    ("free", "kinds"), [(999, set()), (1_000, {"training", "evaluation"}), (1_250, set(WORK_KINDS))]
 )
-def test_node_that_is_too_small_to_train_still_plays(free, kinds):
+def test_selfplay_stops_before_training(free, kinds):
     use = describe_disk_use(90 * 10**9, 20 * 10**9, 60 * 10**9)
     admission = decide_admission(
         WORK_KINDS,

@@ -183,6 +183,16 @@ async def test_item_fails_with_job_error_after_max_attempts(
 
 
 @pytest.mark.extended
+async def test_shard_that_contradicts_its_outcomes_fails_the_job_and_is_not_registered(tmp_path):
+    async with open_node(tmp_path) as node:
+        item = await node.queue(max_attempts=1)
+        async with node.run_worker(node.worker("inverted", 0.0)):
+            await sleep_until(lambda: node.item(item).state == "failed")
+        assert "contradict the outcome" in node.item(item).error
+        assert not node.replica.state.shards.rows
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["shard", "finished"])
 async def test_out_of_range_result_fails_attempt(tmp_path: Path, kind: str) -> None:
     async with open_node(tmp_path) as node:

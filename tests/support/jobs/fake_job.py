@@ -12,6 +12,7 @@ import json
 import os
 import select
 import signal
+import struct
 import sys
 import time
 from pathlib import Path
@@ -73,6 +74,11 @@ def write_shard(spec: dict, first: int, games: int) -> tuple[Path, str, int]:
         [n, n, 0, ["a1", "b2"], [], n % seats, ranking, no_rows]
         for n in range(first, first + games)
     ]
+    if sys.argv[1] == "inverted":
+        for game in packed:
+            values = struct.pack(f"<{seats}f", *(seat != game[5] for seat in range(seats)))
+            zero = bytes(4)
+            game[7] = [zero, zero, zero, b"\0", zero, zero, b"", b"", b"", values, values, zero]
     content = seal("shard", 2, msgspec.msgpack.encode([header, packed, [None, None, 0]]))
     file = write_artifact(Path(spec["out_dir"]), "shard", lambda out: out.write(content))
     return file.path, file.sha256, file.bytes

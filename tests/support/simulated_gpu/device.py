@@ -362,7 +362,8 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
                         old.copy_(new)
 
     @contextmanager
-    def capture(graph, pool=None, stream=None):
+    def capture(graph, pool=None, stream=None, capture_error_mode="global"):
+        assert capture_error_mode == "thread_local", "another thread could abort the capture"
         device.sync()
         device.empty_cache()
         device.write_generator_state()

@@ -11,6 +11,7 @@ from ringrift.engine.config import Config
 from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.train.base import cuda
+from ringrift.train.base.nvml import GpuReading
 from ringrift.train.check import gpu as gpu_check
 from ringrift.train.check import stages
 from ringrift.train.check.stages import run_stage
@@ -176,6 +177,17 @@ def test_training_job_leaves_room_for_inference(free_gb, limit_gb, monkeypatch):
     with simulate_cuda() as device, monkeypatch.context() as patch:
         patch.setattr(torch.cuda, "mem_get_info", lambda: (free_gb << 30, 8 << 30))
         run_job(TrainingJob("hex8_2p", "7" * 32, "out", (), new_rows=1), Mock())
+    assert 8 * device.memory_fraction == limit_gb
+
+
+@pytest.mark.parametrize(("name", "limit_gb"), [("NVIDIA GH200 480GB", 4), ("NVIDIA H100", 0.5)])
+def test_file_cache_of_a_gh200_does_not_limit_training(name, limit_gb, monkeypatch):
+    gpus = [GpuReading("other", id="GPU-a"), GpuReading(name, id="GPU-b", process_bytes=2 << 30)]
+    monkeypatch.setattr(cuda, "query_gpus", lambda: gpus)
+    with simulate_cuda() as device, monkeypatch.context() as patch:
+        patch.setenv("CUDA_VISIBLE_DEVICES", "GPU-b")
+        patch.setattr(torch.cuda, "mem_get_info", lambda: (1 << 30, 8 << 30))
+        cuda.limit_training_memory()
     assert 8 * device.memory_fraction == limit_gb
 
 

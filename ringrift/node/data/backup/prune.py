@@ -69,6 +69,8 @@ class _NeededFiles:
                     "run `ringrift backup now --verify`"
                 ) from error
             self.hashes.update(file.sha256 for file in state.needed_files())
+            # The backup may have the last copy of a champion that the nodes have thinned.
+            self.hashes.update(model.sha256 for model in state.list_served_models())
             self.snapshots.add(info)
         return None
 

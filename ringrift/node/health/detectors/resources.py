@@ -45,8 +45,8 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
 
 def _build_disk_problem(soft: SoftState, shortage: str, node: str, name: str) -> ProblemView:
     reasons = {kind: BlockReason.decode(text) for kind, text in soft.hindered or ()}
-    if [kind for kind, reason in reasons.items() if reason.code is BlockCode.DISK] == ["training"]:
-        effect = "it does not train"
+    if [kind for kind, reason in reasons.items() if reason.code is BlockCode.DISK] == ["selfplay"]:
+        effect = "it starts no new self-play"
         return kinds.DISK_FULL.build(shortage, node, name, so=effect, severity="warning")
     return kinds.DISK_FULL.build(shortage, node, name)
 

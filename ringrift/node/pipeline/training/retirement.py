@@ -3,7 +3,7 @@
 Removal is permanent, but its causes can be mistakes: a mistyped window size, or a large import that
 pushes good games out of the window. A shard is therefore retired only after it has stayed outside
 the training window for `pipeline.undo_grace_s`. The start of that period is stored in the state, so
-it survives restarts and elections.
+it survives restarts and elections. A holder that is short of disk space ends the period early.
 
 Archive shards are never retired. They stay until an operator drops them.
 
@@ -11,6 +11,7 @@ Long before a model is removed, its row is compacted: see `evidence.py`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from itertools import islice, takewhile
 
 from msgspec import UNSET
@@ -51,9 +52,16 @@ MAX_REPAIR_S = 14 * 86_400
 
 
 def retire(
-    state: ClusterState, settings: PipelineSettings, turn: int, now_ms: int
+    state: ClusterState,
+    settings: PipelineSettings,
+    turn: int,
+    now_ms: int,
+    crowded: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
-    """Return the removal commands for one configuration, chosen round-robin by `turn`."""
+    """Return the removal commands for one configuration, chosen round-robin by `turn`.
+
+    `crowded` has the nodes that are near their disk floor.
+    """
     if not state.features.retirement or not state.configs.rows:
         return []
     config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
@@ -69,7 +77,7 @@ def retire(
             for batch in batch_hashes(_select_surplus_models(state, config), MAX_RETIRED_MODELS)
         ),
         *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
-        *_retire_shards(state, config, settings, cutoff_ms),
+        *_retire_shards(state, config, settings, cutoff_ms, crowded),
     ]
 
 
@@ -100,7 +108,11 @@ def _awaits_repair(state: ClusterState, shard: Shard, now_ms: int) -> bool:
 
 
 def _retire_shards(
-    state: ClusterState, config: str, settings: PipelineSettings, cutoff_ms: int
+    state: ClusterState,
+    config: str,
+    settings: PipelineSettings,
+    cutoff_ms: int,
+    crowded: AbstractSet[str],
 ) -> list[Command]:
     """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
     samples = int(RESERVE * compute_training_window(state, config, settings))
@@ -109,6 +121,11 @@ def _retire_shards(
 
     def iter_outside() -> Iterator[Shard]:
         return islice(state.shards.oldest_first(config, archive=False), outside)
+
+    def is_crowding() -> bool:
+        if not crowded or outside < MIN_RETIRED_SHARDS:
+            return False
+        return any(not crowded.isdisjoint(shard.holders) for shard in iter_outside())
 
     scheduled = state.configs.rows[config].retirement
     through = 0 if scheduled is UNSET else scheduled.through
@@ -123,7 +140,7 @@ def _retire_shards(
     excess = len(state.shards.rows) - MAX_INDEXED_SHARDS
     if scheduled is not UNSET and scheduled.since_ms <= cutoff_ms:
         due = takewhile(lambda shard: shard.index <= through, iter_outside())
-    elif state.full:
+    elif state.full or is_crowding():
         due = islice(iter_outside(), MAX_SHARDS_PER_COMMAND)
     elif min(excess, outside) >= MIN_RETIRED_SHARDS:
         due = islice(iter_outside(), excess)

@@ -3,6 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.node.health.codes import BlockCode, BlockReason
+from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.node.pipeline.training.retirement import retire
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -10,10 +12,12 @@ from ringrift.node.state.files import RATING_OPPONENTS
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX
+from ringrift.wire.peer import SoftState
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
     ledger_with_nodes,
+    make_boot,
     sha,
     shard,
     training,
@@ -148,3 +152,21 @@ def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatche
         for command in retire(ledger.state, SETTINGS, 0, 0):
             ledger.do(command)
         assert len(ledger.state.models.for_config(CONFIG)) <= 10 + RATING_OPPONENTS
+
+
+@pytest.mark.parametrize(("crowded", "remaining"), [("n", 25), ("other", 100)])
+def test_holder_near_its_floor_ends_the_grace_period(ledger, crowded, remaining):
+    for _ in range(5):
+        for command in retire(ledger.state, SMALL_WINDOW, 0, 0, {crowded}):
+            ledger.do(command)
+    assert len(ledger.state.shards.rows) == remaining
+
+
+def test_ephemeral_worker_is_crowded_only_by_its_own_floor(ledger):
+    boot = replace(make_boot(), ephemeral=True)
+    ledger.do(c.JoinMember(node="spot", name="spot", boot_record=boot))
+    rows = ledger.state.members.rows
+    rows["spot"] = replace(rows["spot"], role="node")
+    assert find_crowded_nodes(ledger.state, {}, {"n", "spot"}) == {"n"}
+    blocked = SoftState(hindered=(("selfplay", BlockReason(BlockCode.DISK, "1 GB").encode()),))
+    assert find_crowded_nodes(ledger.state, {"spot": blocked}, set()) == {"spot"}
