@@ -39,7 +39,7 @@ def main(directory: Path) -> None:
     directory.mkdir(parents=True)
     os.chdir(directory)
     os.environ.update(SETTINGS)
-    print(run("init", "--data", "a", "--profile", "voter"))
+    print(run("init", "--data", "a", "--profile", "voter", "--root", "root.pem"))
     with ExitStack() as stack:
         start_node(stack, "a")
         Path("token").write_text(run("token", "create", "--data", "a"))

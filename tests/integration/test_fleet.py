@@ -90,7 +90,8 @@ def test_one_command_produces_a_training_cluster(servers: Servers, wheel: Path) 
     status = first.status()
     assert (len(status.voters), len(status.nodes)) == (3, 4)
     assert sum(bool(node.signer) for node in status.nodes) == 2
-    assert (servers.operator.home / "ringrift-root.pem").stat().st_mode & 0o777 == 0o600
+    (root_key,) = servers.operator.home.glob(".config/ringrift/*.pem")
+    assert root_key.stat().st_mode & 0o777 == 0o600
     assert not list(first.home.glob(".local/opt/ringrift/root-key*"))
     environment = worker.ssh(f"cat /proc/{worker.status().pid}/environ").stdout
     assert f"AWKWARD={AWKWARD_TEXT}" in environment.split("\0")

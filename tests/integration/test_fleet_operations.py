@@ -233,10 +233,11 @@ def test_removal_keeps_the_games_and_the_quorum(servers: Servers) -> None:
 
 
 def test_destroy_leaves_no_process_unit_key_or_credential(servers: Servers) -> None:
-    servers.fleet("destroy", "--yes")
+    servers.fleet("destroy", "--yes", code=1)  # There is no backup.
+    servers.fleet("destroy", "--yes", "--force")
     for server in servers:
         processes = server.ssh("cat /proc/[0-9]*/cmdline; true").stdout
         assert "ringrift" not in processes.replace(str(server.host.home), "")
         left = server.ssh("find .local /etc/systemd -path '*ringrift*' ! -type d").stdout
         assert left == ""
-    assert not (servers.operator.home / "ringrift-root.pem").exists()
+    assert not list(servers.operator.home.glob(".config/ringrift/*.pem"))

@@ -73,7 +73,7 @@ class Site:
         self._clock = network.directory / "clock"
         self._variables = build_clock_variables(self._clock)
         first = self._add_host("voter0")
-        first.run(RINGRIFT, "init")
+        first.run(RINGRIFT, "init", "--root", first.home / "ringrift-root.pem")
         # Every voter would become a signer while the key is where `init` wrote it.
         self.root: Path = (first.home / "ringrift-root.pem").rename(first.home / "moved-root.pem")
         self.voters = [first]

@@ -39,6 +39,7 @@ from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.blocking import run_inline
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
+from tests.support.node.data.replication import confirm_all
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 pytestmark = pytest.mark.extended
@@ -206,7 +207,7 @@ class BackupMachine(RuleBasedStateMachine):
         replication = Replication(
             site.node, lambda: site.state, site.blobs, lambda: site.unreachable, set,
             site.fallback.fetch, publish_locally, site.propose, site.clock, run_inline, 1e9,
-            Wakeup(),
+            Wakeup(), confirm_all,
         )  # fmt: skip
         self.run_one_round(replication)
         wanted = replication.retention_policy([], 0)

@@ -200,7 +200,6 @@ def test_recovery_from_last_voter_keeps_games_and_members_rejoin() -> None:
 
         # The snapshot and the root key are enough to restore the cluster on a new machine.
         restore = ("operator", "snapshot", "restore", file, "--confirm", old[:8], *restored.flags)
-        assert "--root" in run_rejected(*restore)
         assert "--at" in run_rejected(*restore, "--root", root)
         at = f"127.0.0.1:{8775 + restored.offset}"
         run_ok(*restore, "--root", root, "--name", "away", "--at", at)

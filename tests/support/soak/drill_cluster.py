@@ -153,7 +153,7 @@ class DrillCluster(Cluster):
         champion = self._read_champion("restored")
         if champion is not None:  # The hash alone does not show that the weights were restored.
             self.run("restored", "models", "export", "champion", self.directory / "restored")
-        self.run("restored", "stop", "--yes")
+        self.run("restored", "stop", "--yes", exit_codes=(1,))  # No other member has its files.
         return champion
 
     def read_json(self, node: str, *arguments: str, exit_codes: tuple[int, ...] = (0,)) -> Any:
