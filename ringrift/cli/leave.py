@@ -26,8 +26,8 @@ def leave(
     returns. A cluster's only node becomes standalone again. All games and models are kept.
     A service that starts the node is uninstalled.
 
-    Refuses if the cluster would lose its quorum, its only signer or a file. If interrupted, run it
-    again.
+    Refuses if the cluster would lose its quorum, its only signer, its only operator or a
+    file. If interrupted, run it again.
     """
     from ringrift.ops import leave as operation
 

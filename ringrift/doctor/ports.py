@@ -2,11 +2,12 @@
 
 import errno
 import socket
+from http import HTTPStatus
 from pathlib import Path
 
 import psutil
 
-from ringrift.client import Client, ClientError, NotRunningError
+from ringrift.client import Client, ClientError, NotRunningError, RefusedError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
@@ -116,6 +117,8 @@ def check_sentinel(context: Context) -> Finding:
     except NotRunningError:
         return not_applicable("no sentinel is running")
     except ClientError as error:
+        if isinstance(error, RefusedError) and error.status == HTTPStatus.FORBIDDEN:
+            return not_applicable("only the node's account can read the sentinel's status")
         fix = "see the sentinel-port check: another program may be using the port"
         return failed(f"unexpected response on port {port}", cause=str(error), fix=fix)
     score = "–" if view.resilience_score is None else f"{view.resilience_score:.2f}"

@@ -480,7 +480,7 @@ class CheckFailed(Event, frozen=True, tag="CHECK_FAILED"):
 
 
 class CandidateReopened(Event, frozen=True, tag="CANDIDATE_REOPENED"):
-    """A rejection was withdrawn, because one of its evaluators failed the known-answer check."""
+    """A verdict was withdrawn, because one of its evaluators failed the known-answer check."""
 
     says: ClassVar = "{config} model {model} will be tested again without {node}"
     config: str

@@ -30,6 +30,7 @@ UNSTORED_SCOPES = {
     "_required_format",
     "truncate_reason",
     "iter_needed_files",
+    "list_served_models",
     "champion_before",
     "node_mode",
     "model_status",

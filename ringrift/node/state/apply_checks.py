@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ringrift.node.state import apply_files, apply_models, apply_quarantine
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import is_title_holder, spend_tests
+from ringrift.node.state.formats import RETESTED_PROMOTIONS
 from ringrift.node.state.members import Conduct, FailedCheck, Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
@@ -21,7 +22,7 @@ from ringrift.node.state.passed_checks import PassedCheck
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.titles import get_titles, list_holders
-from ringrift.node.state.work import Item
+from ringrift.node.state.work import EvaluationWork, Item
 from ringrift.wire.events import AnyEvent, CandidateReopened, CheckFailed, NodeReleased
 
 
@@ -71,6 +72,8 @@ def fail_check(tables: Tables, command: c.FailCheck, position: LogPosition) -> E
         # A cancelled item could be retried, and keeps the controllers from queuing its job again.
         tables.work.evict(item.id for item in resumed.values() if item.state != "completed")
         events += _reject_models(tables, config, row.id, since, resumed, position)
+    if tables.parameters.current.format >= RETESTED_PROMOTIONS:
+        events += _reopen_promotions(tables, row.id, since, oldest_claim, position)
     events += _reopen_rejections(tables, row.id, since, oldest_claim)
     return Effect(Done.of("node_quarantined", node=row.id), tuple(events))
 
@@ -129,13 +132,55 @@ def _reject_models(
     return apply_models.withdraw_models(tables, config, rejected, verdict, position)
 
 
+def _reopen_promotions(
+    tables: Tables, node: str, since: int, oldest_claim: int, position: LogPosition
+) -> Iterator[AnyEvent]:
+    """Return each title that only this node vouched for to its previous holder, for a new test.
+
+    With a second evaluator, a promotion was confirmed without any one node, so it stands.
+    """
+    played = apply_quarantine.list_played_matches(tables, node, oldest_claim)
+    recent = {work.candidate for work in played if not work.rating}
+    recent |= {model for model, test in tables.tallies.decided.items() if test.index > since}
+    suspects = {model for model in recent if _list_evaluators(tables, model) == {node}}
+    for config in sorted(tables.configs.rows):
+        # A restored holder may owe its title to the same node.
+        while holders := suspects.intersection(list_holders(tables.configs, config)):
+            suspects -= holders
+            reason = Message.of("node_quarantined", node=node)
+            yield from apply_models.withdraw_titles(tables, config, holders, reason, position)
+            for model in sorted(holders):
+                _forget_test(tables, model)
+                yield CandidateReopened(config=config, model=model, node=node)
+
+
+def _list_evaluators(tables: Tables, candidate: str) -> set[str]:
+    """Return the nodes behind a model's test, or none if an operator overruled that test."""
+    model = tables.models.rows.get(candidate)
+    if model is None or (model.verdict and not (model.promoted and model.verdict.checks)):
+        return set()
+    if (test := tables.tallies.decided.get(candidate)) is not None:
+        return {node for tally in test.tallies for node in tally.nodes}
+    # Tests against the baselines, and for the CPU title, leave no tallies.
+    return {
+        item.claim.node
+        for item in tables.work.matching(model.config, "evaluation")
+        if isinstance(item.payload, EvaluationWork) and item.payload.candidate == candidate
+        if item.state == "completed" and item.claim is not None and not item.payload.rating
+    }
+
+
+def _forget_test(tables: Tables, candidate: str) -> None:
+    tables.models.reopen(candidate)
+    apply_quarantine.evict_cancelled_matches(tables, {candidate})
+    if candidate in tables.tallies.decided:
+        del tables.tallies.decided[candidate]
+
+
 def _reopen_rejections(
     tables: Tables, node: str, since: int, oldest_claim: int
 ) -> Iterator[AnyEvent]:
-    """Test the candidates again whose rejection rests on a node's games.
-
-    A promotion stands, because with a second evaluator it was confirmed without any one node.
-    """
+    """Test the candidates again whose rejection rests on a node's games."""
     decided = tables.tallies.decided
     matches = apply_quarantine.list_played_matches(tables, node, oldest_claim)
     candidates = {work.candidate for work in matches if not work.rating}
@@ -147,14 +192,11 @@ def _reopen_rejections(
     for candidate in sorted(candidates):
         model = tables.models.rows.get(candidate)
         if model is not None and _can_reopen(tables, model):
-            tables.models.reopen(candidate)
+            _forget_test(tables, candidate)
             holder = tables.configs.rows[model.config].champion
             if model.verdict and is_title_holder(tables, model.config, model.verdict.against):
                 holder = model.verdict.against
             spend_tests(tables, model.config, holder, 1)
-            apply_quarantine.evict_cancelled_matches(tables, {candidate})
-            if candidate in decided:
-                del decided[candidate]
             yield CandidateReopened(config=model.config, model=candidate, node=node)
 
 

@@ -288,6 +288,15 @@ def _store_titles(tables: Tables, config: str, titles: Titles, stored: Text) -> 
     return events
 
 
+def withdraw_titles(
+    tables: Tables, config: str, holders: set[str], reason: Text, position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Return the titles of `holders` to their predecessors, without rejecting any model."""
+    titles = withdraw_holders(tables, get_titles(tables.configs, config), holders)
+    moved = _store_titles(tables, config, titles, reason)
+    return (*moved, *remove_obsolete_tests(tables, config, position))
+
+
 def withdraw_models(
     tables: Tables, config: str, rejected: set[str], verdict: Verdict, position: LogPosition
 ) -> tuple[AnyEvent, ...]:

@@ -199,6 +199,9 @@ JOB_DURATIONS = 19
 SERVED_TESTS = 19
 """Promotion tests have a fixed length, and play the served search from even openings."""
 
+RETESTED_PROMOTIONS = 19
+"""A title is withdrawn and tested again if its only evaluator fails the known-answer check."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 

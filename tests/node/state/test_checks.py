@@ -108,6 +108,40 @@ def test_candidate_is_promoted_without_the_evaluator_that_failed(size: int) -> N
     assert all("n1" not in tally.nodes for tally in list_tallies(cluster, model))
 
 
+@pytest.mark.parametrize(
+    ("size", "has_passed_since", "stands"), [(1, False, False), (1, True, True), (2, False, True)]
+)
+def test_promotion_that_only_the_failed_node_vouched_for_is_tested_again(
+    size: int, has_passed_since: bool, stands: bool
+) -> None:
+    cluster = PanelCluster(size)
+    first = cluster.crown()
+    models = []
+    for _ in range(2):
+        models.append(cluster.publish(0.9))
+        assert cluster.run(models[-1]).decision == "promoted"
+    if has_passed_since:
+        cluster.do(c.PassCheck(node="n", boot=1))
+    cluster.do(fail())
+    row = cluster.state.configs.rows[CONFIG]
+    assert (row.champion, row.cpu_champion) == 2 * (models[-1] if stands else first,)
+    if not stands:
+        cluster.join("sound")
+        cluster.strengths |= {models[0]: 0.1, models[1]: 0.9}
+        assert cluster.run(models[1]).decision == "promoted"
+        assert not cluster.state.models.rows[models[0]].promoted
+
+
+def test_first_promotion_by_the_failed_node_is_tested_again() -> None:
+    cluster = PanelCluster(1)
+    model = cluster.publish(0.9)
+    assert cluster.run(model).decision == "promoted"
+    cluster.do(fail())
+    assert cluster.state.configs.rows[CONFIG].champion is None
+    cluster.join("sound")
+    assert cluster.run(model).decision == "promoted"
+
+
 def list_tallies(cluster: PanelCluster, model: str) -> tuple[tallies.Tally, ...]:
     return cluster.state.list_tallies(cluster.state.models.rows[model])
 
