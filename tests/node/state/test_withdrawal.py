@@ -111,7 +111,7 @@ def test_queued_work_needs_a_known_model_and_keeps_it_from_retirement(ledger, us
         ledger.do(c.CancelWork(item=item, by="n"))
 
 
-def test_long_history_keeps_recent_champions_and_the_self_play_model(ledger):
+def test_long_history_keeps_all_champions_and_the_self_play_model(ledger):
     ledger.do(c.SetGenerator(config=CONFIG, model=FIRST, reason="test"))
     models = [SECOND, THIRD, *(ledger.publish(n, state=sha(n + 100)) for n in range(104, 114))]
     for model in models:
@@ -121,7 +121,8 @@ def test_long_history_keeps_recent_champions_and_the_self_play_model(ledger):
     def list_needed(kind: str) -> set[str]:
         return {file.sha256 for file in ledger.state.needed_files() if file.kind == kind}
 
-    assert list_needed("network") == {FIRST, *models[-9:]}
+    assert list_needed("network") == {FIRST, *models}
+    assert {it.sha256 for it in ledger.state.list_models_in_use()} == {FIRST, *models[-9:]}
     assert list_needed("optimiser") == {sha(212), sha(213)}
     ledger.do(c.ReportFiles(node="n", lacks=tuple(models)))
     assert list_needed("network") == {FIRST, *models[-3:]}
