@@ -18,6 +18,7 @@ from ringrift.node.data.backup.store import BackupError
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.state.commands import ReportFiles
 from tests.support.node.data.backup_site import MeteredStore, Site, cli, damage, is_intact
 
 
@@ -200,9 +201,22 @@ def test_unreadable_file_is_not_lost(site: Site, monkeypatch) -> None:
 def test_restore_marks_models_without_weights(site: Site, monkeypatch, max_listed: int) -> None:
     monkeypatch.setattr(catalog, "MAX_LISTED_FILES", max_listed)
     archived = store_long_ago(site, site.promote())
-    never_held, *_, champion = [site.promote() for _ in range(10)]
+    never_held, former, *_, champion = [site.promote() for _ in range(11)]
+    site.blobs.remove([never_held])  # It was thinned before the first backup.
+    site.ledger.do(ReportFiles(node=site.node, lacks=(never_held,)))
     site.back_up()
     code, output = restore(site)
     assert code == 0 and never_held[:8] in output and archived[:8] not in output
     models = inspect_log(NodePaths(site.nas.parent / "new")).state.models.rows
-    assert models[champion].holders and not models[never_held].holders
+    assert models[champion].holders and models[former].holders and not models[never_held].holders
+
+
+def test_prune_keeps_a_former_champion_that_the_nodes_have_thinned(site: Site) -> None:
+    thinned = store_long_ago(site, site.promote())
+    for _ in range(10):
+        site.promote()
+    site.blobs.remove([thinned])
+    site.ledger.do(ReportFiles(node=site.node, lacks=(thinned,)))
+    site.back_up()
+    assert cli("backup", "prune", site.nas)[0] == 0
+    assert list(site.nas.glob(f"files/*/{thinned}"))

@@ -152,10 +152,12 @@ DRAINS = tuple((kind, "draining") for kind in ("selfplay", "training", "evaluati
     ("soft", "severity", "expected"),
     [
         (SoftState(disk_free_bytes=1_200_000_000), "problem", "1.2 GB free"),
-        (SoftState(hindered=(("training", FLOOR),)), "warning", "5.0 GB free, 10.0 GB needed"),
+        (SoftState(hindered=(("selfplay", FLOOR),)), "warning", "5.0 GB free, 10.0 GB needed"),
         (SoftState(disk_free_bytes=1_200_000_000, hindered=DRAINS), "problem", "1.2 GB free"),
         (
-            SoftState(disk_free_bytes=5_000_000_000, hindered=(("selfplay", FLOOR),)),
+            SoftState(
+                disk_free_bytes=5_000_000_000, hindered=tuple((it, FLOOR) for it, _ in DRAINS)
+            ),
             "problem",
             "5.0 GB free, 10.0 GB needed",
         ),

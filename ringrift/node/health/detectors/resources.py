@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from ringrift.base.format import format_size
+from ringrift.base.format import format_size, join_names
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.scan import Scan
 from ringrift.wire.peer import MemoryTier, SoftState
@@ -45,8 +45,9 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
 
 def _build_disk_problem(soft: SoftState, shortage: str, node: str, name: str) -> ProblemView:
     reasons = {kind: BlockReason.decode(text) for kind, text in soft.hindered or ()}
-    if [kind for kind, reason in reasons.items() if reason.code is BlockCode.DISK] == ["selfplay"]:
-        effect = "it starts no new self-play"
+    blocked = [kind for kind, reason in reasons.items() if reason.code is BlockCode.DISK]
+    if blocked and len(reasons) < len(WORK_KINDS):  # The node still claims other work.
+        effect = f"it claims no {join_names(blocked)} work"
         return kinds.DISK_FULL.build(shortage, node, name, so=effect, severity="warning")
     return kinds.DISK_FULL.build(shortage, node, name)
 
