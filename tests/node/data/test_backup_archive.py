@@ -15,11 +15,13 @@ from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.prune import prune_files
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError
+from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.commands import ReportFiles
 from tests.support.node.data.backup_site import MeteredStore, Site, cli, damage, is_intact
+from tests.support.node.data.blob_cluster import put_blob
 
 
 @pytest.fixture
@@ -220,3 +222,18 @@ def test_prune_keeps_a_former_champion_that_the_nodes_have_thinned(site: Site) -
     site.back_up()
     assert cli("backup", "prune", site.nas)[0] == 0
     assert list(site.nas.glob(f"files/*/{thinned}"))
+
+
+def test_older_champion_is_fetched_for_the_backup_but_not_required(site: Site) -> None:
+    remote, deleted, *_ = (site.promote() for _ in range(12))
+    content = site.blobs.path(remote).read_bytes()
+    site.blobs.remove([remote, deleted])
+
+    async def fetch(sha256: str) -> None:
+        if sha256 != remote:
+            raise BlobError("no replica")
+        put_blob(site.blobs, content)
+
+    site.writer.fetch = fetch
+    progress = site.back_up()
+    assert progress.stored == progress.needed and site.stored(remote).exists()

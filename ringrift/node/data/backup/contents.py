@@ -12,10 +12,23 @@ def list_required_files(state: ClusterState) -> set[str]:
 
     A rollback or manual promotion makes older models needed again, but retention may already have
     deleted their files. The cluster runs without them, so they are copied only if they exist.
+    So are older champions, which their recorded holder may have thinned or deleted.
     """
     files = list(state.needed_files())
-    held = (file for file in files if state.has_reachable_holder(file.holders, frozenset()))
+    optional = list_older_champions(state)
+    held = (
+        file
+        for file in files
+        if file.sha256 not in optional and state.has_reachable_holder(file.holders, frozenset())
+    )
     return {file.sha256 for file in (*select_essential_files(state, files), *held)}
+
+
+def list_older_champions(state: ClusterState) -> set[str]:
+    """Return the former champions that a member holds, and that no work or rollback needs."""
+    served = state.list_served_models()
+    held = {it.sha256 for it in served if state.has_reachable_holder(it.holders, frozenset())}
+    return held - {model.sha256 for model in state.list_models_in_use()}
 
 
 def select_essential_files(state: ClusterState, files: Iterable[NeededFile]) -> list[NeededFile]:

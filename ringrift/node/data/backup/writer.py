@@ -15,7 +15,7 @@ from pathlib import Path
 import trio
 
 from ringrift.node.api.routes import frame_chunks
-from ringrift.node.data.backup.contents import list_required_files
+from ringrift.node.data.backup.contents import list_older_champions, list_required_files
 from ringrift.node.data.backup.inventory import Inventory
 from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import (
@@ -125,6 +125,10 @@ class BackupWriter:
             with suppress(BlobError):  # the upload below reports a file without any intact copy
                 await self.fetch(sha256)
         intact = self._inventory.files.keys() - findings.files
+        for sha256 in sorted(list_older_champions(self.state()) - intact):
+            with suppress(BlobError):  # The backup is complete without it.
+                if not await self.blocking(partial(self.blobs.has, sha256)):
+                    await self.fetch(sha256)
         capture = await self._upload_needed(repository, intact, progress)
         # Older snapshots may refer to the former, and the latter may be on a bad sector.
         for sha256 in (findings.files - needed - intact) | findings.unreadable.keys():
