@@ -301,7 +301,7 @@ async def test_peer_port_renews_only_current_members(tmp_path: Path) -> None:
             holder, tmp_path / "gpu" / "tls", lambda: server.voter.state, send_request, lambda: NOW,
             VirtualClock(), run_inline,  # type: ignore[arg-type]
         )  # fmt: skip
-        assert await renewal._renew() == ""  # type: ignore[reportPrivateUsage]
+        assert await renewal.renew() == ""
         assert not holder.credentials.is_renewal_due(NOW)
         assert holder.credentials.subject == current.subject
         # The signing request must use the member's registered key.
