@@ -85,9 +85,10 @@ class Model:
         Raises:
             EngineError: The game is over, or `analyze` would reject the arguments.
         """
-        _select_level(simulations, level)
-        check_position(game, self.config)
         count = game.count_legal()
+        if count <= 1:  # Otherwise `analyze` checks the arguments.
+            _select_level(simulations, level)
+            check_position(game, self.config)
         if count == 0:
             raise EngineError("Cannot choose a move: the game is over.")
         if count == 1 and moves is None:

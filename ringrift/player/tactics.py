@@ -63,7 +63,7 @@ class Tactics:
             return analysis
         verdicts = self._checker.begin(options.deadline.has_passed)
         self._checker.check(row, best, search.find_plan(best), options.limits, verdicts)
-        if verdicts.safe or not (verdicts.lost or verdicts.threats.size):
+        if verdicts.safe or not (verdicts.lost or verdicts.threats.lines.size):
             return analysis
         for move in (each for each in ordered if each not in (best, SWAP_SIDES)):
             if len(verdicts.safe) == _SAFE_ALTERNATIVES or verdicts.allowance.is_spent():

@@ -29,7 +29,7 @@ from ringrift.serve.webgame.messages import (
 from ringrift.serve.webgame.moves import MoveWriter
 from ringrift.serve.webgame.positions import WebPosition, get_config_name, read_position
 from ringrift.serve.webgame.referee import WebReferee
-from ringrift.train.tactics.walk import Allowance, TurnWalker, pack_lines
+from ringrift.train.tactics.walk import TURN_END, Allowance, Threats, TurnWalker
 from ringrift.train.tactics.wins import WinFinder
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ def _load_late_kernels(t: Tables) -> None:
     has_move_or_capture(t, row, 0)
     next_choice_for_move(t, row, moves.SKIP_PLACEMENT)
     fill_region(t, row, moves.REGION, new_scratch(t))
-    TurnWalker(t).retry_wins(row, pack_lines(), Allowance(0))
+    next(TurnWalker(t).walk(row, [], TURN_END, Allowance(1), threats=Threats()), None)
     WinFinder(t).find(row)
     set_marker(row, 0, 0)
     collapse(row, 1, 0)

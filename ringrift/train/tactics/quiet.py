@@ -19,7 +19,9 @@ from ringrift.engine.kernels.board import (
     is_plainly_connected,
     write_open_cells,
 )
+from ringrift.engine.kernels.movement import can_capture
 from ringrift.engine.kernels.territory import AREA, INSIDE, NO_BORDER, has_line
+from ringrift.engine.moves import MOVE, field_a, field_b, field_d, move_kind
 from ringrift.engine.state import (
     ACT,
     CELLS,
@@ -119,3 +121,25 @@ def is_quiet(t: Tables, patterns: QuietPatterns, row: Row, scratch: Scratch) -> 
         return False
     patterns.known[slot] = key
     return True
+
+
+@kernel
+def is_bare_move(t: Tables, row: Row, move: int) -> bool:
+    """Return whether a move touches no marker, and no capture can follow it.
+
+    All bare moves of one stack leave the same pattern, and are most of a turn's moves.
+    """
+    if move_kind(move) != MOVE:
+        return False
+    origin, landing = field_a(move), field_b(move)
+    cell = origin
+    while cell != landing:
+        cell = int64(t.nbr[cell, field_d(move)])
+        if row[CELLS + cell] != EMPTY:
+            return False
+    stack = row[CELLS + origin]
+    row[CELLS + origin] = EMPTY  # A capture can pass over the marker that replaces the stack.
+    height, cap = int64(row[t.at_height + origin]), int64(row[t.at_cap + origin])
+    can_continue = can_capture(t, row, landing, height, cap)
+    row[CELLS + origin] = stack
+    return not can_continue

@@ -3,25 +3,22 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-import numpy as np
-
 from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import position_hash
-from ringrift.engine.state import SEAT, WINNER, Moves, Row, Tables
+from ringrift.engine.state import SEAT, WINNER, Row, Tables
 from ringrift.train.tactics.walk import (
     MAX_DEPTH,
     TURN_END,
     Allowance,
     MoveLimits,
+    Threats,
     TurnWalker,
-    pack_lines,
 )
 from ringrift.train.tactics.wins import WinFinder, WinSearch
 
 QUESTIONS_PER_DECISION = 4
 """The limit on the work for one decision, as a multiple of `WinFinder.max_positions`."""
 _CAPTURE_LIMITS = (2, 4, MAX_DEPTH)
-_MAX_THREATS = 6
 _MAX_CACHED_REPLIES = 1024
 
 
@@ -33,13 +30,13 @@ class Verdicts:
         allowance: The remaining work.
         safe: The moves that start a turn after which no win was found for another player.
         lost: The moves after which another player can always win, with that player's seat.
-        threats: Winning replies, newest first. One reply usually refutes most turns.
+        threats: The winning replies.
     """
 
     allowance: Allowance
     safe: list[int] = field(default_factory=list[int])
     lost: dict[int, int] = field(default_factory=dict[int, int])
-    threats: Moves = field(default_factory=pack_lines)
+    threats: Threats = field(default_factory=Threats)
 
 
 class SafetyChecker:
@@ -60,10 +57,11 @@ class SafetyChecker:
         self, row: Row, move: int, plan: Sequence[int], limits: MoveLimits, verdicts: Verdicts
     ) -> None:
         """Add a move to `verdicts`, unless it stays unclear. Try the moves of `plan` first."""
-        allowance = verdicts.allowance
+        total, threats = verdicts.allowance, verdicts.threats
         # One move's capture chains must leave some of the allowance for the other moves.
-        floor = allowance.positions - self._finder.max_positions
-        winner = None
+        granted = min(total.positions, self._finder.max_positions)
+        allowance = Allowance(granted, total.stopping)
+        threats.winner = None
         for end in self._walker.walk(
             row,
             [move],
@@ -72,29 +70,27 @@ class SafetyChecker:
             limits=limits,
             preferred=plan,
             max_captures=_CAPTURE_LIMITS,
+            threats=threats,
         ):
-            winner = self._find_winner(end, verdicts)
-            if winner is None or winner == row[SEAT]:
+            threats.winner = self._find_winner(end, allowance, threats)
+            if threats.winner is None or threats.winner == row[SEAT]:
                 verdicts.safe.append(move)
-                return
-            if allowance.positions < floor:
-                return
-        if winner is not None and self._walker.is_complete:
-            verdicts.lost[move] = winner
+                break
+        else:
+            if threats.winner is not None and self._walker.is_complete:
+                verdicts.lost[move] = threats.winner
+        total.positions -= granted - allowance.positions
 
-    def _find_winner(self, end: Row, verdicts: Verdicts) -> int | None:
+    def _find_winner(self, end: Row, allowance: Allowance, threats: Threats) -> int | None:
         """Return the seat that has won or can win in the next turn, if any."""
         if end[WINNER] >= 0:
             return int(end[WINNER])
-        allowance = verdicts.allowance
-        if self._finder.retry(end, verdicts.threats, allowance):
-            return int(end[SEAT])
         reply = self._find_reply(end, allowance.stopping)
         # A cached reply is charged too, so that the verdicts do not depend on earlier calls.
         allowance.positions -= reply.positions
         if not reply.line:
             return None
-        verdicts.threats = np.vstack((pack_lines([reply.line]), verdicts.threats))[:_MAX_THREATS]
+        threats.add(reply.line)
         return int(end[SEAT])
 
     def _find_reply(self, end: Row, stopping: Callable[[], bool]) -> WinSearch:

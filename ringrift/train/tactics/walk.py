@@ -1,7 +1,8 @@
 """Enumerate the ways to finish a turn, depth first, with the engine's own moves."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple
 
 import numpy as np
@@ -10,7 +11,7 @@ from numpy.typing import NDArray
 from ringrift.engine.by_address import pin
 from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels import apply_move, legal_moves, position_hash
-from ringrift.engine.moves import CAPTURE_FIRST, CAPTURE_NEXT, move_kind
+from ringrift.engine.moves import CAPTURE_FIRST, CAPTURE_NEXT, field_a, move_kind
 from ringrift.engine.state import (
     LINE_PROCESSING,
     PHASE,
@@ -23,7 +24,7 @@ from ringrift.engine.state import (
     Tables,
     new_scratch,
 )
-from ringrift.train.tactics.quiet import QuietPatterns, is_quiet, new_quiet_patterns
+from ringrift.train.tactics.quiet import QuietPatterns, is_bare_move, is_quiet, new_quiet_patterns
 
 # The goals of a walk: the end of the turn, a win for the mover, or the end of the stack's movement.
 TURN_END, WIN, MOVEMENT_END = range(3)
@@ -34,14 +35,16 @@ _PENDING_MOVES = 1 << 14
 _EXPLORED_SLOTS = 1 << 14
 _POSITIONS_PER_POLL = 2048
 """A few milliseconds of work."""
+_MAX_THREATS = 6
 _RETRY_SLACK = 8
 """Extra positions for following a known win, which let a claim or a payment differ."""
 
 # Indices into `_Stack.registers`. `_CUTS` counts the moves that a limit left unexplored.
 _DEPTH, _POSITIONS, _CUTS, _SALT, _GOAL, _MAX_CAPTURES, _OMITTED, _FATAL = range(8)
 # Columns of `_Stack.frames`. A decision's untried moves are `pending[_FIRST:_END]`.
-_FIRST, _END, _MOVE, _CAPTURES, _EARLIER_CUTS, _HASH = range(6)
-_PAUSED, _DEAD_END, _REACHED = 0, -1, -2
+# `_QUIET_ORIGIN` is a cell from which a bare move (see `is_bare_move`) cannot win, or -1.
+_FIRST, _END, _MOVE, _CAPTURES, _EARLIER_CUTS, _QUIET_ORIGIN, _HASH = range(7)
+_PAUSED, _DEAD_END, _REACHED, _QUIET = 0, -1, -2, -3
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,14 +110,19 @@ def _filter_moves(w: _Stack, moves: Moves, count: int) -> int:
 
 @kernel
 def _play_to_decision(t: Tables, w: _Stack, row: Row, move: int, out: Moves) -> int:
-    """Play `move` and any forced moves. Return the next move count, `_REACHED` or `_DEAD_END`."""
-    goal = w.registers[_GOAL]
+    """Play `move` and any forced moves.
+
+    Returns:
+        The next move count, `_REACHED`, `_DEAD_END`, or `_QUIET` for a dead end at which `move`
+        itself leaves nothing to claim.
+    """
+    goal, first = w.registers[_GOAL], move
     while True:
         apply_move(t, row, move, w.scratch)
         if row[WINNER] >= 0 or row[TURN] != w.rows[0, TURN]:
             return _REACHED if goal != WIN or row[WINNER] == w.rows[0, SEAT] else _DEAD_END
         if goal == WIN and is_quiet(t, w.quiet, row, w.scratch):
-            return _DEAD_END
+            return _QUIET if move == first else _DEAD_END
         count = _filter_moves(w, out, legal_moves(t, row, out, w.scratch))
         if goal == MOVEMENT_END and (count == 0 or (count > 0 and row[PHASE] >= LINE_PROCESSING)):
             return _REACHED
@@ -147,12 +155,17 @@ def _advance(t: Tables, w: _Stack, positions: int) -> int:
             r[_CUTS] += 1
             continue
         r[_POSITIONS] += 1
+        is_bare = r[_GOAL] == WIN and is_bare_move(t, w.rows[depth], move)
+        if is_bare and frame[_QUIET_ORIGIN] == field_a(move):
+            continue
         row = w.rows[depth + 1]
         copy(w.rows[depth], row)
         count = _play_to_decision(t, w, row, move, w.pending[frame[_END] :])
         if count == _REACHED:
             return depth + 1
-        if count == _DEAD_END:
+        if count == _QUIET and is_bare:
+            frame[_QUIET_ORIGIN] = field_a(move)
+        if count < 0:
             continue
         key = int64(position_hash(t, row))
         if w.explored[key & _EXPLORED_SLOTS - 1] != key ^ r[_SALT]:
@@ -161,6 +174,7 @@ def _advance(t: Tables, w: _Stack, positions: int) -> int:
             child[_END] = frame[_END] + count
             child[_CAPTURES] = captures
             child[_EARLIER_CUTS] = r[_CUTS]
+            child[_QUIET_ORIGIN] = -1
             child[_HASH] = key
             r[_DEPTH] += 1
     return _PAUSED
@@ -190,6 +204,7 @@ def _retry_wins(t: Tables, w: _Stack, row: Row, lines: Moves) -> tuple[bool, int
             positions += 2
         w.pending[0] = lines[i, 0]
         w.frames[0, _END] = 1
+        w.frames[0, _QUIET_ORIGIN] = -1
         r[_DEPTH] = r[_CUTS] = 0
         r[_SALT] += 1
         charged += positions
@@ -198,12 +213,60 @@ def _retry_wins(t: Tables, w: _Stack, row: Row, lines: Moves) -> tuple[bool, int
     return False, charged
 
 
-def pack_lines(lines: Sequence[Sequence[int]] = ()) -> Moves:
-    """Return one row of moves per line, padded with -1, for `TurnWalker.retry_wins`."""
-    packed = np.full((len(lines), MAX_DEPTH + 1), -1, np.int64)
-    for row, line in zip(packed, lines, strict=True):
-        row[: len(line)] = line
-    return packed
+@kernel
+def _advance_unrefuted(
+    t: Tables, w: _Stack, replies: _Stack, lines: Moves, positions: int
+) -> tuple[int, int, int]:
+    """Like `_advance`, but pass over each end of the turn after which one of `lines` wins.
+
+    Returns:
+        The result of `_advance`, the positions to charge, and the latest such winner or -1.
+    """
+    charged, winner = int64(0), int64(-1)
+    while charged < positions:
+        depth = _advance(t, w, positions - charged)
+        charged += w.registers[_POSITIONS]
+        end = w.rows[depth]
+        if depth == _PAUSED or len(lines) == 0 or end[WINNER] >= 0:
+            return depth, charged, winner
+        wins, retried = _retry_wins(t, replies, end, lines)
+        charged += retried
+        if not wins:
+            return depth, charged, winner
+        winner = int64(end[SEAT])
+    return int64(_PAUSED), charged, winner
+
+
+@dataclass(slots=True)
+class Threats:
+    """Turns with which the next player wins. One of them usually refutes most ends of a turn.
+
+    Attributes:
+        lines: One row of moves for each turn, newest first and padded with -1.
+        winner: The seat that won after the latest refuted end, if any.
+    """
+
+    lines: Moves = field(default_factory=lambda: np.zeros((0, MAX_DEPTH + 1), np.int64))
+    winner: int | None = None
+
+    def add(self, line: Sequence[int]) -> None:
+        """Add a turn, and forget the oldest if there are too many to retry."""
+        row = np.pad(np.array(line, np.int64), (0, MAX_DEPTH + 1 - len(line)), constant_values=-1)
+        self.lines = np.vstack((row, self.lines))[:_MAX_THREATS]
+
+
+def _allocate_stack(t: Tables) -> _Stack:
+    return _Stack(
+        registers=np.zeros(_FATAL + 1, np.int64),
+        frames=np.zeros((MAX_DEPTH + 1, _HASH + 1), np.int64),
+        rows=np.zeros((MAX_DEPTH + 1, t.state_size), np.int16),
+        starts=np.zeros(t.max_moves, np.int64),
+        pending=np.zeros(t.max_moves + _PENDING_MOVES, np.int64),
+        preferred=np.zeros(MAX_DEPTH + 1, np.int64),
+        explored=np.zeros(_EXPLORED_SLOTS, np.int64),
+        quiet=new_quiet_patterns(t),
+        scratch=new_scratch(t),
+    )
 
 
 class TurnWalker:
@@ -211,19 +274,11 @@ class TurnWalker:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = pin(tables)
-        self._stack = pin(
-            _Stack(
-                registers=np.zeros(_FATAL + 1, np.int64),
-                frames=np.zeros((MAX_DEPTH + 1, _HASH + 1), np.int64),
-                rows=np.zeros((MAX_DEPTH + 1, tables.state_size), np.int16),
-                starts=np.zeros(tables.max_moves, np.int64),
-                pending=np.zeros(tables.max_moves + _PENDING_MOVES, np.int64),
-                preferred=np.zeros(MAX_DEPTH + 1, np.int64),
-                explored=np.zeros(_EXPLORED_SLOTS, np.int64),
-                quiet=new_quiet_patterns(tables),
-                scratch=new_scratch(tables),
-            )
-        )
+        self._stack = pin(_allocate_stack(tables))
+
+    @cached_property
+    def _replies(self) -> _Stack:
+        return pin(_allocate_stack(self._tables))
 
     @property
     def is_complete(self) -> bool:
@@ -236,12 +291,6 @@ class TurnWalker:
         """The first move and the decisions that lead to the latest position of the walk."""
         return tuple(self._stack.frames[: self._stack.registers[_DEPTH] + 1, _MOVE].tolist())
 
-    def retry_wins(self, row: Row, lines: Moves, allowance: Allowance) -> bool:
-        """Return whether one of the packed `lines` wins, perhaps with small changes."""
-        wins, positions = _retry_wins(self._tables, self._stack, row, lines)
-        allowance.positions -= positions
-        return wins
-
     def walk(
         self,
         row: Row,
@@ -252,6 +301,7 @@ class TurnWalker:
         limits: MoveLimits = NO_LIMITS,
         preferred: Sequence[int] = (),
         max_captures: Iterable[int] = (MAX_DEPTH,),
+        threats: Threats | None = None,
     ) -> Iterator[Row]:
         """Yield the positions that reach `goal`. Each is valid until the next is requested.
 
@@ -263,6 +313,8 @@ class TurnWalker:
             limits: Applies to the moves after the first.
             preferred: Later moves to try first wherever they are legal.
             max_captures: The chosen captures per turn, for each pass of iterative deepening.
+            threats: For `TURN_END`, skips the positions in which one of these turns wins, perhaps
+                with small changes. The caller may add turns between positions.
         """
         w, registers = self._stack, self._stack.registers
         w.rows[0] = row
@@ -275,14 +327,27 @@ class TurnWalker:
         for captures in max_captures:
             w.pending[: len(moves)] = moves
             w.frames[0, _END] = len(moves)
+            w.frames[0, _QUIET_ORIGIN] = -1
             registers[_DEPTH] = registers[_CUTS] = 0
             registers[_MAX_CAPTURES] = captures
             while registers[_DEPTH] >= 0:
                 if allowance.is_spent():
                     return
-                depth = _advance(self._tables, w, min(allowance.positions, _POSITIONS_PER_POLL))
-                allowance.positions -= int(registers[_POSITIONS])
-                if depth != _PAUSED:
+                if (depth := self._visit(allowance, threats)) != _PAUSED:
                     yield w.rows[depth]
             if self.is_complete:
                 return
+
+    def _visit(self, allowance: Allowance, threats: Threats | None) -> int:
+        """Walk until the next goal or poll, and return the result of `_advance`."""
+        t, w = self._tables, self._stack
+        positions = min(allowance.positions, _POSITIONS_PER_POLL)
+        if threats is None:
+            depth = _advance(t, w, positions)
+            allowance.positions -= int(w.registers[_POSITIONS])
+            return depth
+        depth, charged, winner = _advance_unrefuted(t, w, self._replies, threats.lines, positions)
+        allowance.positions -= charged
+        if winner >= 0:
+            threats.winner = winner
+        return depth

@@ -13,7 +13,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.moves import KIND_MASK, PLACE, SWAP_SIDES, encode
 from ringrift.engine.notation import get_board_name
-from ringrift.engine.state import PHASE, PLACE_PLANES, RING_PLACEMENT, Moves, Row, Tables
+from ringrift.engine.state import PHASE, PLACE_PLANES, RING_PLACEMENT, Row, Tables
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
 from ringrift.train.network import features
@@ -85,10 +85,6 @@ class WinFinder:
         )
         line = () if next(wins, None) is None else self._walker.line
         return WinSearch(line, self.max_positions - allowance.positions)
-
-    def retry(self, row: Row, lines: Moves, allowance: Allowance) -> bool:
-        """Return whether a turn that won in a similar position also wins here."""
-        return self._walker.retry_wins(row, lines, allowance)
 
     def _propose(
         self,

@@ -9,10 +9,11 @@ from ringrift import Game
 from ringrift.engine.config import Config
 from ringrift.engine.moves import SKIP_CAPTURE
 from ringrift.engine.notation import format_state
+from ringrift.engine.state import WINNER
 from ringrift.train.data.replay import Referee
 from ringrift.train.network import features
 from ringrift.train.network.turns import GAINS, WINS
-from ringrift.train.tactics.walk import TURN_END, Allowance, MoveLimits, TurnWalker, pack_lines
+from ringrift.train.tactics.walk import TURN_END, WIN, Allowance, MoveLimits, Threats, TurnWalker
 from ringrift.train.tactics.wins import WinFinder
 from tests.support.player import RECOVERY, play_randomly
 from tests.support.tactics import DECLINED_CAPTURE, EDGE_CAPTURE, LONG_CHAIN, encode
@@ -63,15 +64,38 @@ def test_win_does_not_rely_on_an_unusable_move():
     assert not finder.find(game.row, limits=MoveLimits(fatal_kinds=(SKIP_CAPTURE,))).line
 
 
-def test_known_win_is_retried_at_a_small_cost():
-    game = Game.from_text(DECLINED_CAPTURE)
-    finder = WinFinder(game.tables)
-    lines = pack_lines([(SKIP_CAPTURE,), finder.find(game.row).line])
-    allowance = Allowance(100)
-    assert finder.retry(game.row, lines, allowance)
-    assert 0 < allowance.positions < 100
-    assert not finder.retry(game.row, lines[:1], allowance)
-    assert not finder.retry(Game.new(game.config).row, lines, allowance)
+@pytest.mark.extended
+def test_known_win_refutes_the_ends_of_a_turn_in_which_it_still_wins():
+    refuted = 0
+    for game in [it for it in play_randomly("square8_2p", 1) if it.phase == "movement"][:30]:
+        walker, finder, threats = TurnWalker(game.tables), WinFinder(game.tables), Threats()
+        ends = [Game.from_text(it) for it in walk(walker, game, Allowance(200))]
+        wins = {it.state: finder.find(it.row).line for it in ends if it.result is None}
+        if not walker.is_complete or not any(wins.values()):
+            continue
+        threats.add(min(line for line in wins.values() if line))
+        skipped = {it.state for it in ends} - walk(walker, game, Allowance(10**6), threats=threats)
+        assert skipped and all(wins[state] for state in skipped)
+        assert threats.winner == 2 - game.seat
+        refuted += len(skipped)
+    assert refuted > 0
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("config", ["hex8_3p", "square8_2p"])
+def test_walk_to_a_win_skips_no_winning_end(config):
+    wins = 0
+    for seed in range(4):
+        for game in (it for it in play_randomly(config, seed) if it.phase == "movement"):
+            walker = TurnWalker(game.tables)
+            moves = Referee(game.tables).legal_moves(game.row).tolist()
+            ends = walker.walk(game.row, moves, TURN_END, Allowance(3000))
+            expected = {end.tobytes() for end in ends if end[WINNER] == game.seat - 1}
+            if walker.is_complete:
+                found = walker.walk(game.row, moves, WIN, Allowance(10**6))
+                assert {end.tobytes() for end in found} == expected
+                wins += len(expected)
+    assert wins > 0
 
 
 @pytest.mark.extended
