@@ -3,8 +3,8 @@
 numba's own cache checks only the file that defines a function, so cached code silently goes stale
 when a callee in another file changes. Each cache directory is therefore named after a digest of the
 compiler and of every source file that a kernel can call (see `KERNEL_PACKAGES`).
-The digest excludes absolute paths and identifies the CPU only by its level (x86-64-v2 to v4), so
-checkouts and machines that share a home directory also share compiled code.
+The digest excludes absolute paths and identifies the CPU only by its level (x86-64-v2 to v4) and
+by VNNI, so checkouts and machines that share a home directory also share compiled code.
 
 See docs/internals/kernels.md for how to write and debug a kernel.
 """
@@ -110,6 +110,8 @@ _LEVELS = {
     "x86-64-v2": "cx16 popcnt sahf sse4.2 ssse3",
 }
 """The CPU features that each x86-64 level requires in addition to the lower levels."""
+_VNNI_BY_LEVEL = {"x86-64-v4": "avx512vnni", "x86-64-v3": "avxvnni"}
+"""The 8-bit dot products that a CPU of each level may have."""
 
 
 def detect_x86_level(features: Collection[str]) -> str | None:
@@ -132,8 +134,24 @@ def _configure_cpu_target() -> str:
         level = detect_x86_level(host_features)
         if level is None:
             return str(cast(Any, llvm).get_host_cpu_name())
-        config.CPU_NAME, config.CPU_FEATURES = level, ""
+        vnni = _VNNI_BY_LEVEL.get(level)
+        config.CPU_NAME = level
+        config.CPU_FEATURES = f"+{vnni}" if vnni in host_features else ""
     return f"{config.CPU_NAME}{config.CPU_FEATURES}"
+
+
+def _list_target_features() -> frozenset[str]:
+    """Return the CPU features that kernels may use, once the target has been configured."""
+    config = cast(Any, numba_config)
+    listed = config.CPU_FEATURES
+    if listed is None:
+        listed = cast(Any, llvm).get_host_cpu_features().flatten()
+    features = {each[1:] for each in listed.split(",") if each.startswith("+")}
+    levels = list(_LEVELS)
+    if config.CPU_NAME in levels:
+        for level in levels[levels.index(config.CPU_NAME) :]:
+            features.update(_LEVELS[level].split())
+    return frozenset(features)
 
 
 def _describe_compiler() -> str:
@@ -147,6 +165,7 @@ def _describe_compiler() -> str:
 
 COMPILER = _describe_compiler()
 """The compiler's versions, options and CPU target. Cached code is valid only for an exact match."""
+TARGET_FEATURES = _list_target_features()
 
 
 @cache
@@ -301,3 +320,11 @@ def copy(source: NDArray[Any], target: NDArray[Any]) -> None:
     """
     for i in range(target.shape[0]):
         target[i] = source[i]
+
+
+@kernel
+def clear(array: NDArray[Any]) -> None:
+    """Set a contiguous array to 0. This compiles to `memset`, which `fill` does not."""
+    flat = array.reshape(array.size)
+    for i in range(len(flat)):
+        flat[i] = 0

@@ -18,9 +18,10 @@ from ringrift.player.tree_lookup import find_equivalent_row
 from ringrift.train.games.player import match_budget
 from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.kernels.simulations import create_loop
+from ringrift.train.inference.quantization import fuse_in_best_precision
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.fused import can_fuse
 from ringrift.train.search import kernels
 from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import DONE, WIN_SHARE, Forest, grow_edge_arrays
@@ -32,12 +33,12 @@ ReserveTree = Callable[[int], bool]
 MIN_BEST_FIRST_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice, and sequential halving wins."""
 MAX_RANKED_CHOICES = 16
-EVALUATIONS_PER_POLL = 8
-"""The compiled loop checks its deadline this often: every 1 to 5 ms with a `scout` model."""
+EVALUATIONS_PER_POLL = 24
+"""The compiled loop checks its deadline this often: every 1 to 4 ms with a `scout` model."""
 
 
 class WinEvaluator:
-    """A float32 evaluator that keeps the win head's output, which `Evaluator` discards.
+    """An evaluator that keeps the win head's output, which `Evaluator` discards.
 
     Args:
         network: The network, which is copied. It runs on the device of its weights.
@@ -54,7 +55,7 @@ class WinEvaluator:
             self._network.outlook.rules = tables
         self._device = network.policy.weight.device
         is_fused = self._device.type == "cpu" and can_fuse(network.architecture)
-        self._fused = FusedNetwork(self._network) if is_fused else None
+        self._fused = fuse_in_best_precision(self._network) if is_fused else None
         if self._device.type == "cpu" and not is_fused:
             self._network = optimize_for_cpu(self._network)
         self.loop = None if self._fused is None else create_loop(self._fused, slots=1)

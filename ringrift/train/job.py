@@ -41,6 +41,7 @@ from ringrift.train.training.multi_gpu import (
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
     MIN_SERVER_PARALLEL_GAMES,
+    SERVED_SEED_PREFIX,
     CheckJob,
     EvaluationJob,
     Failed,
@@ -251,8 +252,13 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     if isinstance(spec, SelfplayJob):
         return _run_selfplay(spec, world)
     if isinstance(spec, EvaluationJob):
+        # During an upgrade, a panel's audits compare these games with those of a float32 release.
+        is_shared = spec.games and not spec.seed.startswith(SERVED_SEED_PREFIX)
+        precision = "float32" if is_shared else "auto"
         # A match has few games in progress, so each wait behind self-play delays its verdict.
-        with open_inference_backend(spec.config, urgent=True) as make_evaluator:
+        with open_inference_backend(
+            spec.config, urgent=True, precision=precision
+        ) as make_evaluator:
             return run_evaluation(
                 spec, world, lambda weights, games: make_evaluator(weights, 0, games)
             )

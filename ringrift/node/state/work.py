@@ -22,6 +22,7 @@ from ringrift.wire.job import (
     Positive,
     Preset,
     RunId,
+    SearchRule,
     SelfplayDone,
     Sha256,
     Share,
@@ -99,11 +100,15 @@ SELFPLAY_PRIORITY = 50
 class SelfplayOptions(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, gc=False
 ):
-    """Optional settings of a self-play item. The fields match `wire.job.SelfplayJob`."""
+    """Optional settings of a self-play item. The fields match `wire.job.SelfplayJob`.
+
+    `rule` needs format 19. Without it, the search is sequential halving.
+    """
 
     temperature: Temperature = 1.0
     opponent: Opponent | None = None
     opponent_share: Share = 0.0
+    rule: SearchRule | UnsetType = UNSET
 
 
 class SelfplayWork(
@@ -137,6 +142,10 @@ class SelfplayWork(
     def with_options(self, options: SelfplayOptions) -> "SelfplayWork":
         """Return a copy with `options` set, which requires state format 12."""
         return replace(self, teacher=self.teacher or None, options=options)
+
+    @property
+    def rule(self) -> SearchRule:
+        return (self.options and self.options.rule) or "halving"
 
     @property
     def active_teacher(self) -> Teacher | None:

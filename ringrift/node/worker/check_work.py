@@ -62,7 +62,7 @@ def build_worker_jobs() -> dict[str, JobSpec]:
         cheap_considered=2,
         full_fraction=0.5,
         weights=_MODEL,
-    ).with_options(SelfplayOptions(temperature=0.8))
+    ).with_options(SelfplayOptions(temperature=0.8, rule="best-first"))
     training = TrainingWork(
         shards=(ladder.GAMES_SHA256,),
         parent=_MODEL,

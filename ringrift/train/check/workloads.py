@@ -22,6 +22,7 @@ from ringrift.train.data.positions import generate_positions
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.data.shards import GameRecord, read_shard
 from ringrift.train.inference.backend import open_inference_backend
+from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.train.network.weights import load_weights
 from ringrift.train.search.search import SearchEvaluator
 from ringrift.wire.check import Stage
@@ -130,9 +131,10 @@ class Workloads:
         yield Answer("the training loss", size, losses, _LOSS_TOLERANCE)
         trained = Weights(done.sha256, done.path)
         yield Answer("the change in the weights", "", _summarize_update(trained), _UPDATE_TOLERANCE)
-        with open_inference_backend(_CONFIG) as make_evaluator:
-            evaluator = make_evaluator(trained, 0, _POSITIONS)
-            outputs = tuple(np.concatenate(_evaluate(evaluator, _CONFIG)).tolist())
+        # The weights differ between CPUs by rounding, which 8 bits would magnify.
+        config, path = Config.parse(_CONFIG), Path(trained.path)
+        evaluator = load_evaluator(config, path, seed=0, sha256=trained.sha256, precision="float32")
+        outputs = tuple(np.concatenate(_evaluate(evaluator, _CONFIG)).tolist())
         yield Answer("the trained model's output", "", outputs, _LOSS_TOLERANCE)
 
     def _run(self, job: JobSpec, result_type: type[R]) -> R:

@@ -18,6 +18,7 @@ from ringrift.train.games.openings import (
     random_openings,
 )
 from ringrift.train.games.player import NetworkPlayer, Player, ServedPlayer, baseline, match_player
+from ringrift.train.inference.autotune import Precision
 from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.search.search import SearchEvaluator
@@ -101,12 +102,11 @@ class _Arena:
         )
         self._lone: Player = opponent if job.reverse else candidate
         self._others: Player = candidate if job.reverse else opponent
-        # Always use the local CPU, so that every node playing this match selects the same openings.
-        self._value_function = (
-            None
-            if job.judge is None
-            else make_value_function(self.tables, _load_local_evaluator(job, job.judge, "cpu"))
-        )
+        self._value_function = None
+        if job.judge is not None:
+            # With float32 on the local CPU, every node and release selects the same openings.
+            judge = _load_local_evaluator(job, job.judge, "cpu", "float32")
+            self._value_function = make_value_function(self.tables, judge)
         # The opponent's own search selects them, so they are as reproducible as its games.
         self._search_function = opponent.estimate if isinstance(opponent, ServedPlayer) else None
         self._reporter = ProgressReporter(
@@ -220,6 +220,10 @@ def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:
     return _FUSED_CONCURRENCY if is_fused else _DEFAULT_CONCURRENCY
 
 
-def _load_local_evaluator(job: EvaluationJob, weights: Weights, device: Device) -> SearchEvaluator:
+def _load_local_evaluator(
+    job: EvaluationJob, weights: Weights, device: Device, precision: Precision = "auto"
+) -> SearchEvaluator:
     config, path = Config.parse(job.config), Path(weights.path)
-    return load_evaluator(config, path, seed=0, sha256=weights.sha256, device=device)
+    return load_evaluator(
+        config, path, seed=0, sha256=weights.sha256, precision=precision, device=device
+    )

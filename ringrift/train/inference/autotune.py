@@ -1,12 +1,13 @@
 """Choose the fastest forward pass and precision for a model and a device.
 
 Small networks on one CPU thread use fused kernels, unless a startup benchmark finds PyTorch much
-faster. bfloat16 is used if it is both faster on the device and accurate for the model.
+faster. They run in 8 bits if that is accurate for the model. Elsewhere, bfloat16 is used if it is
+both faster on the device and accurate for the model.
 """
 
 import logging
 import time
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Literal, cast
 
 import llvmlite.binding as llvm
@@ -14,20 +15,18 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ringrift.engine.config import BOARDS, Config
-from ringrift.engine.state import tables_for
 from ringrift.train.base.torch_state import default_torch_modes
-from ringrift.train.data.positions import generate_positions
+from ringrift.train.inference.check_inputs import build_check_planes, draw_random_inputs
 from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
+from ringrift.train.inference.quantization import fuse_in_best_precision
 from ringrift.train.network import Network
-from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
-from ringrift.train.network.fused import can_fuse
+from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.hex_winograd import use_winograd
-from ringrift.train.network.inputs import pack_inputs, packed_size
+from ringrift.train.network.inputs import pack_inputs
 
-Precision = Literal["auto", "float32", "bfloat16"]
+Precision = Literal["auto", "float32", "bfloat16", "int8"]
 
 _LOG = logging.getLogger(__name__)
 MAX_BFLOAT16_ERROR = 0.02
@@ -59,18 +58,24 @@ def select_backend(
 ) -> TorchBackend | FusedBackend:
     """Return the fastest backend for the device and requested precision."""
     fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
-    if fuses and network.architecture.outlook:  # random inputs cannot benchmark lookahead
-        return FusedBackend(fold_batch_norm(network))
+    # Random inputs cannot benchmark lookahead features.
+    if precision == "int8" or (fuses and network.architecture.outlook):
+        return _create_fused_backend(network, precision)
     backend = _create_torch_backend(network, device, precision, graphs)
     if not fuses or torch.get_num_threads() > 1:
         return backend
-    fused = FusedBackend(fold_batch_norm(network))
+    fused = _create_fused_backend(network, precision)
+    a = network.architecture
+    planes = draw_random_inputs(_CHECK_BATCH, a.planes, a.height, a.width)
     as_searched = partial(fused, wanted=np.arange(_CHECK_BATCH * _USUAL_CHOICES))
-    return (
-        backend
-        if _is_faster(backend, as_searched, _random_planes(network), _MIN_TORCH_SPEEDUP)
-        else fused
-    )
+    return backend if _is_faster(backend, as_searched, planes, _MIN_TORCH_SPEEDUP) else fused
+
+
+def _create_fused_backend(network: Network, precision: Precision) -> FusedBackend:
+    folded = fold_batch_norm(network)
+    if precision == "auto":
+        return FusedBackend(fuse_in_best_precision(folded))
+    return FusedBackend(FusedNetwork(folded, quantized=precision == "int8"))
 
 
 def _create_torch_backend(
@@ -94,34 +99,13 @@ def _create_torch_backend(
     )
 
 
-def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
-    """Return synthetic inputs for benchmarking."""
-    a = network.architecture
-    shape = (a.planes, a.height, a.width)
-    if network.outlook is not None:
-        shape = (packed_size(tables_for(network.outlook.config)),)
-    noise = np.random.default_rng(0).random((batch, *shape))
-    return torch.as_tensor((noise < 0.2).astype(np.float32))
-
-
-@lru_cache(maxsize=4)  # The largest board needs 80 MB, and over a second to generate.
-def _encode_positions(config: Config, count: int, packed: bool) -> Tensor:
-    planes = generate_positions(config, count)
-    if not packed:
-        return planes
-    return torch.as_tensor(pack_inputs(new_lookahead_scratch(config), planes.numpy()))
-
-
 def _build_check_inputs(network: Network, device: torch.device) -> Tensor:
-    """Return game positions. On random inputs, a trained model's rounding error is much larger."""
     # On a GPU, small batches take the same time at any precision.
     count = _CHECK_BATCH_CUDA if device.type == "cuda" else _CHECK_BATCH
-    a = network.architecture
-    for board in BOARDS.values():
-        config = Config(board.name, a.players)
-        if board.side == a.height == a.width and tables_for(config).planes == a.planes:
-            return _encode_positions(config, count, network.outlook is not None)
-    return _random_planes(network, count)  # The architecture belongs to no game configuration.
+    planes = build_check_planes(network.architecture, count)
+    if network.outlook is None:
+        return planes
+    return torch.as_tensor(pack_inputs(network.outlook.new_scratch(), planes.numpy()))
 
 
 def _measure_error(exact: Forward, rounded: Forward, planes: Tensor) -> float:

@@ -12,6 +12,7 @@ from ringrift.engine.config import Config
 from ringrift.train.base.cuda import is_gpu_usable
 from ringrift.train.base.gpus import GpuFullError, GpuUnavailableError, assigned_gpus
 from ringrift.train.base.header import benefits_from_gpu, has_lookahead
+from ringrift.train.inference.autotune import Precision
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
 from ringrift.train.inference.serving.client import ServerUnavailableError, SharedEvaluator
@@ -23,10 +24,13 @@ EvaluatorFactory = Callable[[Weights | None, int, int], Evaluator | SharedEvalua
 
 
 @contextmanager
-def open_inference_backend(config: str, *, urgent: bool = False) -> Generator[EvaluatorFactory]:
+def open_inference_backend(
+    config: str, *, urgent: bool = False, precision: Precision = "auto"
+) -> Generator[EvaluatorFactory]:
     """Yield an evaluator factory, and close its server connections on exit.
 
     If `urgent`, the inference server runs the job's requests before those of other jobs.
+    `precision` applies to models on the CPU.
     """
     with ExitStack() as stack:
 
@@ -46,7 +50,7 @@ def open_inference_backend(config: str, *, urgent: bool = False) -> Generator[Ev
                 Path(weights.path),
                 seed=seed,
                 sha256=weights.sha256,
-                precision="float32" if on_gpu else "auto",
+                precision="float32" if on_gpu else precision,
                 graphs=False,
             )
 

@@ -24,6 +24,7 @@ from ringrift.train.inference.autotune import Precision, select_backend
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
 from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import Network, initial_network
+from ringrift.train.network.fused import can_fuse
 from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.presets import is_cpu_sized
@@ -128,14 +129,16 @@ class Evaluator:
 
         Args:
             network: The model. It is not modified.
-            precision: "float32", "bfloat16", or "auto" to use bfloat16 if a short benchmark finds
-                it faster and accurate enough.
+            precision: "float32", "bfloat16", "int8" or "auto", which uses 8 bits on the CPU
+                kernels and otherwise bfloat16, if a short check finds it accurate and faster. In
+                8 bits, a `scout` preset values each win that its lookahead flags at 0.995.
             device: "cpu", "cuda", "mps" or "auto". With "auto", `scout`-sized models use the CPU
                 and other models prefer a GPU.
             graphs: Use CUDA graphs on a GPU.
 
         Raises:
-            EvaluatorError: The model needs scalar inputs that it cannot derive.
+            EvaluatorError: The model needs scalar inputs that it cannot derive, or cannot run in 8
+                bits on the device.
             DeviceError: The device is unavailable.
         """
         a = self.architecture = network.architecture
@@ -145,7 +148,13 @@ class Evaluator:
                 "model with lookahead features or with scalars=0."
             )
         prefers_cpu = is_cpu_sized(a.blocks + a.attention, a.channels, lookahead=a.outlook)
+        prefers_cpu |= precision == "int8"
         resolved = resolve_device("cpu" if device == "auto" and prefers_cpu else device)
+        if precision == "int8" and not (resolved.type == "cpu" and can_fuse(a)):
+            raise EvaluatorError(
+                "8-bit inference needs the CPU and a convolutional model up to the size of v2. "
+                "Use the precision 'auto'."
+            )
         # Packed weights and CUDA graphs cannot be copied, and a fork can interrupt another thread's
         # batch. Each copy and each process therefore builds its own backend.
         self._create_backend = partial(
@@ -174,7 +183,7 @@ class Evaluator:
 
     @property
     def precision(self) -> str:
-        """The precision in use, either "float32" or "bfloat16"."""
+        """The precision in use, which is "float32", "bfloat16" or "int8"."""
         return self._precision
 
     @default_torch_modes()
@@ -295,7 +304,7 @@ def load_evaluator(
         weights: Path to a `.safetensors` file, or None for an untrained model.
         seed: Random seed for the untrained model. Ignored if `weights` is given.
         sha256: Expected hash of the file, if known.
-        precision: "float32", "bfloat16" or "auto"; see `Evaluator`.
+        precision: "float32", "bfloat16", "int8" or "auto"; see `Evaluator`.
         device: "cpu", "cuda", "mps" or "auto"; see `Evaluator`.
         graphs: Use CUDA graphs on a GPU.
 

@@ -64,11 +64,12 @@ def _compute_outputs(network: Network, planes: Tensor) -> tuple[Tensor, Tensor]:
 class FusedBackend:
     """Single-threaded CPU inference with fused kernels, for small networks."""
 
-    dtype = torch.float32
     device = torch.device("cpu")
 
-    def __init__(self, network: Network) -> None:
-        self._network, a = FusedNetwork(network), network.architecture
+    def __init__(self, network: FusedNetwork) -> None:
+        self.dtype = torch.int8 if network.is_quantized else torch.float32
+        self._network = network
+        a = network.architecture
         self._shape = (a.planes, a.height, a.width)
 
     def __call__(

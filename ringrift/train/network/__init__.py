@@ -8,6 +8,7 @@
 - `inputs`, `scalars`: those features packed for a GPU, and scalar inputs derived from them.
 - `folding`: inference copies with folded batch norm and oneDNN-packed weights.
 - `fused`, `winograd`, `tile`, `vectors`: SIMD kernels that run small networks on one CPU core.
+- `fused_weights`, `fused_kernels`, `int8_*`: their weights and layers, in float32 or 8 bits.
 - `fused_training`, `training_*`, `*_kernels`, `flat_state`: the same for training.
 """
 

@@ -30,7 +30,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ringrift.engine.config import Config
-from ringrift.engine.jit import int64, kernel, uint64
+from ringrift.engine.jit import clear, int64, kernel, uint64
 from ringrift.engine.state import (
     CAPTURE,
     CHAIN_CAPTURE,
@@ -55,7 +55,11 @@ from ringrift.train.network.bitboards import (
     select_by_width,
     single_like,
 )
-from ringrift.train.network.stack_search import explore_new_stacks, explore_stack
+from ringrift.train.network.stack_search import (
+    explore_new_stacks,
+    explore_stack,
+    prepare_new_stacks,
+)
 from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
 from ringrift.train.network.vectors import Floats, Integers
 
@@ -126,7 +130,7 @@ def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Fl
             f"{(t.planes, t.height, t.width)}. Encode positions with `write_planes`."
         )
     flat = np.ascontiguousarray(planes, np.float32).reshape(batch, t.planes, t.height * t.width)
-    by_cell = np.zeros((batch, t.cells, CELL_FEATURES), np.float32)
+    by_cell = np.empty((batch, t.cells, CELL_FEATURES), np.float32)
     overall = np.empty((batch, lookahead_size(t.players) - CELL_FEATURES), np.float32)
     write_features(look, flat, by_cell, overall)
     return by_cell, overall
@@ -146,16 +150,32 @@ def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
 def write_features(
     look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats
 ) -> None:
-    """Implement `compute_features` for flattened planes. `by_cell` must be zeroed."""
+    """Implement `compute_features` for flattened planes."""
+    for at in range(len(planes)):
+        write_position_features(look, planes[at], by_cell[at], overall[at], turns.NO)
+
+
+@kernel
+def write_position_features(
+    look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats, stops_at_win: bool
+) -> bool:
+    """Compute one position's features.
+
+    Returns:
+        Whether `stops_at_win` is set and the features flag a win. They are then undefined.
+    """
     t, turn = look.tables, look.turn
-    for position in range(len(planes)):
-        _decode_board(t, turn, planes[position])
-        _explore_choices(look, planes[position])
-        current_lead = turns.LEAD_OFFSET + popcount(turn.boards[START, HELD])
-        for seat in range(1, t.players):
-            current_lead -= popcount(turn.boards[START, HELD + seat])
-        _write_cell_features(look, current_lead, by_cell[position])
-        _write_global_features(look, planes[position], current_lead, overall[position])
+    _decode_board(t, turn, planes)
+    if _explore_choices(look, planes, stops_at_win):
+        clear(look.gains)
+        return True
+    current_lead = turns.LEAD_OFFSET + popcount(turn.boards[START, HELD])
+    for seat in range(1, t.players):
+        current_lead -= popcount(turn.boards[START, HELD + seat])
+    clear(by_cell)
+    _write_cell_features(look, current_lead, by_cell)
+    _write_global_features(look, planes, current_lead, overall)
+    return stops_at_win and overall[turns.WINS] > 0
 
 
 @kernel
@@ -175,7 +195,7 @@ def write_placement_wins(
     _decode_board(t, turn, planes)
     hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
     squares = turn.squares[first:end]
-    _explore_placements(look, squares, hand)
+    _explore_placements(look, squares, hand, turns.NO)
     for kind in range(len(wins)):
         for i in range(len(squares)):
             gains = look.gains[kind, squares[i]]
@@ -272,7 +292,7 @@ def _decode_board(t: Tables, turn: Turn, planes: Floats) -> None:
     """Reconstruct the starting position of `turn` from the input planes [P, height * width]."""
     start, lead, territory = turn.boards[START], 0, 0
     for buffer in (turn.steps[START], turn.piles, turn.heights, turn.rings):
-        buffer.fill(0)
+        clear(buffer)
     start[turns.OTHER_MARKERS] = start[turns.WALLS] = empty_like(turn.board[0])
     for seat in range(t.players):
         first = SEAT_PLANES * seat
@@ -328,8 +348,8 @@ def _add_rings_below(turn: Turn, cell: int, seat: int, rings: int) -> None:
 
 
 @kernel
-def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
-    """Compute the gains of every choice in the current phase, including skipping."""
+def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool) -> bool:
+    """Compute the gains of every choice, including skipping. Return whether it stopped at a win."""
     t, turn, gains = look.tables, look.turn, look.gains
     start, phases = turn.steps[START], planes[SEAT_PLANES * t.players :, t.grid[0]]
     turns.clear_gains(look.best)
@@ -345,13 +365,13 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
         if phases[PHASE_PLANES + _OWES_CAP] > 0:
             start[turns.ELIMINATED] = turns.largest_cap(turn, START, held)
         start[turns.OWED] = start[turns.ELIMINATED]
-        turn.claims.fill(0)
+        clear(turn.claims)
         turns.score_turn_end(turn, START)
         merge_max(turn.end, look.declined)
         if phases[CAPTURE] == 0:
             for cell in turn.squares:
                 merge_max(turn.claims[cell], gains[LEAVE, cell])
-            return
+            return False
     must = _decode_set(t, turn, planes[SEAT_PLANES * t.players + PHASE_PLANES + _MUST])
     movers = held & must if must else held
     while movers:
@@ -359,11 +379,14 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
         explore_stack(turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND])
         if can_place:
             merge_max(gains[LEAVE, cell], look.declined)
-    if can_place:
-        hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
-        if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
-            _explore_forced_eliminations(turn, gains)
-        _explore_placements(look, turn.squares, hand)
+    if not can_place:
+        return False
+    if stops_at_win and look.declined[turns.WINS]:
+        return True
+    hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
+    if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
+        _explore_forced_eliminations(turn, gains)
+    return _explore_placements(look, turn.squares, hand, stops_at_win)
 
 
 @kernel
@@ -390,16 +413,22 @@ def _may_need_three_rings(turn: Turn) -> bool:
 
 
 @kernel
-def _explore_placements(look: LookaheadScratch, squares: Integers, hand: int) -> None:
+def _explore_placements(
+    look: LookaheadScratch, squares: Integers, hand: int, stops_at_win: bool
+) -> bool:
     """Compute the gains of placing on `squares`: on each stack, and as promising new stacks.
 
     New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
     seat has no stack, so their gains come from a deep search only if the mover has no stack or an
     opponent has at most one.
+
+    Returns:
+        Whether it stopped at a win.
     """
     if hand == 0:
-        return
+        return False
     turn, gains = look.turn, look.gains
+    prepare_new_stacks(turn)
     start = turn.boards[START]
     tactical = not start[HELD]
     for seat in range(1, len(turn.markers)):
@@ -411,12 +440,14 @@ def _explore_placements(look: LookaheadScratch, squares: Integers, hand: int) ->
             explore_stack(
                 turn, cell, int64(1), turns.YES, deep, gains[PLACE_ONE, cell], gains[LAND]
             )
+            if stops_at_win and gains[PLACE_ONE, cell, turns.WINS]:
+                return True
     rated = min(hand, 2) if tactical else 0
     if turn.pruning.shares_captures:
         for placed in range(1, rated + 1):
             _explore_pruned_stacks(look, squares, taken, placed)
-    else:
-        _explore_unpruned_stacks(look, squares, taken, rated, hand)
+        return False
+    return _explore_unpruned_stacks(look, squares, taken, rated, hand, stops_at_win)
 
 
 @kernel
@@ -437,12 +468,20 @@ def _explore_pruned_stacks(
 
 @kernel
 def _explore_unpruned_stacks(
-    look: LookaheadScratch, squares: Integers, taken: Bitboard, rated: int, hand: int
-) -> None:
+    look: LookaheadScratch,
+    squares: Integers,
+    taken: Bitboard,
+    rated: int,
+    hand: int,
+    stops_at_win: bool,
+) -> bool:
     """Compute the gains of the new stacks of up to `rated` rings.
 
     Version 2 also searches taller stacks, and keeps those that win. Three rings have no features of
     their own, and share those of two.
+
+    Returns:
+        Whether it stopped at a win.
     """
     turn, highest = look.turn, rated
     if turn.version > 1:
@@ -454,7 +493,12 @@ def _explore_unpruned_stacks(
         if highest == 0 or turn.heights[cell] > 0 or contains(taken, cell):
             continue
         explore_new_stacks(turn, cell, trials)
+        has_win = False
         for index in range(highest):
+            has_win |= trials[index, turns.WINS] > 0
             if index < rated or trials[index, turns.WINS]:
                 merge_max(trials[index], look.gains[min(index, PLACE_TWO), cell])
             turns.clear_gains(trials[index])
+        if stops_at_win and has_win:
+            return True
+    return False

@@ -3,16 +3,11 @@
 Their inputs and outputs may have more columns than the layer uses.
 """
 
-import numpy as np
-
 from ringrift.engine.jit import kernel
 from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
 from ringrift.train.network.training_buffers import Activations, Layers
 from ringrift.train.network.training_kernels import Arrays
 from ringrift.train.network.vectors import Array, Emitter, Floats, Scalar, Tile, simd_intrinsic
-
-RELU, LINEAR = 0.0, -np.inf
-"""Activation functions, expressed as a lower bound on the output."""
 
 
 @simd_intrinsic

@@ -11,6 +11,7 @@ only the others need `score_turn_end`. The result for each variant equals that o
 from ringrift.engine.jit import inline_kernel, int64, kernel, uint64
 from ringrift.train.network.areas import stays_whole
 from ringrift.train.network.bitboards import lowest_square, popcount, remove_lowest
+from ringrift.train.network.plain_moves import score_plain_moves
 from ringrift.train.network.rays import (
     MAX_DISTANCE,
     count_longest_span,
@@ -47,6 +48,7 @@ from ringrift.train.network.turns import (
     get_cap_height,
     get_stack,
     get_stacks,
+    record_result,
     score_turn_end,
 )
 
@@ -96,7 +98,10 @@ def _get_far_bits(turn: Turn, height: int) -> int:
 
 @kernel
 def _select_first_moves(turn: Turn, free: int, variants: int, deep: bool) -> tuple[int, int, int]:
-    """Omit the quiet moves that are not a variant's first, and that no capture can follow.
+    """Omit the plain moves that need no step of their own, and that no capture can follow.
+
+    These are the moves that `score_plain_moves` settles, if it applies, or else the quiet moves
+    that are not a variant's first.
 
     Returns:
         The ray sets of the remaining plain moves and of the quiet moves, and the packed counts of
@@ -104,16 +109,21 @@ def _select_first_moves(turn: Turn, free: int, variants: int, deep: bool) -> tup
     """
     start, rays = turn.steps[START], turn.rays
     origin, height = start[CELL], start[HEIGHT]
-    loud = turn.boards[START, OWN_MARKERS] | ~assess_departure(turn, origin)[0]
-    calm = cut_rays(rays, ~free | project_onto_rays(rays, origin, loud)) & free
-    omitted, counts = calm, int64(0)
+    is_new = turn.heights[origin] == 0
+    useful = int64(0)
     if deep:
-        useful = int64(turn.attackers[height]) if turn.heights[origin] == 0 else int64(-1)
-        omitted &= ~project_onto_rays(rays, origin, useful)
-    for variant in range(MAX_PLACED):
-        if variants >> variant & 1:
-            own = calm & _get_far_bits(turn, height - variant)
-            omitted &= ~own | remove_lowest(own)
+        useful = project_onto_rays(rays, origin, turn.attackers[height] if is_new else int64(-1))
+    calm = counts = int64(0)
+    if deep and is_new and not _leave_marker(turn, START)[1]:
+        omitted = free & ~useful & ~score_plain_moves(turn, free, variants)
+    else:
+        loud = turn.boards[START, OWN_MARKERS] | ~assess_departure(turn, origin)[0]
+        calm = cut_rays(rays, ~free | project_onto_rays(rays, origin, loud)) & free
+        omitted = calm & ~useful
+        for variant in range(MAX_PLACED):
+            if variants >> variant & 1:
+                own = calm & _get_far_bits(turn, height - variant)
+                omitted &= ~own | remove_lowest(own)
     for variant in range(MAX_PLACED):
         if deep and variants >> variant & 1:
             count = popcount(omitted & _get_far_bits(turn, height - variant))
@@ -160,14 +170,6 @@ def _splits_other_colors(turn: Turn, inside: int, others: int, collapsed: int) -
     return False
 
 
-@inline_kernel
-def _record(turn: Turn, row: int, rings: int, territory: int, lead: int) -> None:
-    result = turn.results[uint64(row)]
-    result[RINGS] = max(result[RINGS], rings)
-    result[TERRITORY] = max(result[TERRITORY], territory)
-    result[LEAD] = max(result[LEAD], lead)
-
-
 @kernel
 def _score_variants(turn: Turn, step: int, variants: int, row: int) -> None:
     """Record the lines and claims of each variant that stops at `step`, in `row` if that is set."""
@@ -177,7 +179,9 @@ def _score_variants(turn: Turn, step: int, variants: int, row: int) -> None:
         variant, variants = lowest_square(variants), remove_lowest(variants)
         current[PILE], current[HEIGHT] = pile >> 2 * variant, height - variant
         score_turn_end(turn, step)
-        _record(turn, row or 1 << variant, turn.end[RINGS], turn.end[TERRITORY], turn.end[LEAD])
+        record_result(
+            turn, row or 1 << variant, turn.end[RINGS], turn.end[TERRITORY], turn.end[LEAD]
+        )
     current[PILE], current[HEIGHT] = pile, height
 
 
@@ -239,7 +243,7 @@ def _score_chain_end(turn: Turn, step: int, variants: int) -> None:
         return
     territory = popcount(turn.boards[uint64(step), WALLS] ^ turn.boards[START, WALLS])
     lead = LEAD_OFFSET + current[STACK_LEAD] + 1
-    _record(turn, current[RESULT_ROW] or variants, current[ELIMINATED], territory, lead)
+    record_result(turn, current[RESULT_ROW] or variants, current[ELIMINATED], territory, lead)
 
 
 @kernel
@@ -352,10 +356,10 @@ def search_variants(turn: Turn, placed: int, variants: int, moves: bool, deep: b
                 rows += continuing != 0
             territory = popcount(walls ^ first_walls)
             if ending & held:
-                _record(turn, row or ending & held, rings, territory, LEAD_OFFSET + lead + 1)
+                record_result(turn, row or ending & held, rings, territory, LEAD_OFFSET + lead + 1)
             if ending & ~held:
                 lead -= height > own_cap
-                _record(turn, row or ending & ~held, rings, territory, LEAD_OFFSET + lead)
+                record_result(turn, row or ending & ~held, rings, territory, LEAD_OFFSET + lead)
 
         if stuck:
             _score_chain_end(turn, parent, stuck)

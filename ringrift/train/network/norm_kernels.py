@@ -11,7 +11,8 @@ from numpy import float64
 from numpy.typing import NDArray
 
 from ringrift.engine.jit import kernel
-from ringrift.train.network.linear_kernels import LINEAR, RELU, apply_linear, backpropagate_linear
+from ringrift.train.network.linear_kernels import apply_linear, backpropagate_linear
+from ringrift.train.network.tile import LINEAR, RELU
 from ringrift.train.network.training_buffers import Activations, Weights
 from ringrift.train.network.training_kernels import Arrays, cell_share
 from ringrift.train.network.vectors import Emitter, Floats, Scalar, Tile, simd_intrinsic

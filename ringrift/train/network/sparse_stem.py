@@ -1,7 +1,8 @@
 """The fused 1 x 1 stem of networks with lookahead features.
 
 Three quarters or more of this stem's inputs are constant over the board, or constant except for a
-few cells. They become a bias for each position, plus corrections for those cells.
+few cells. They become a bias for each position, plus corrections for those cells. Every CPU gets
+the same bits, as `int8_convolution` requires.
 """
 
 from dataclasses import replace
@@ -10,19 +11,21 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.jit import int64, kernel
 from ringrift.engine.state import Tables
 from ringrift.train.network.bitboards import lowest_square, remove_lowest
-from ringrift.train.network.features import CELL_FEATURES
+from ringrift.train.network.features import CELL_FEATURES, CUT_OFF
 from ringrift.train.network.tile import (
+    LINEAR,
     aligned_copy,
     aligned_zeros,
     emit_add_multiple,
-    emit_multiply,
+    multiply_vector,
     sum_rows,
-    view_strips,
 )
+from ringrift.train.network.turns import GAINS, POSSIBLE
 from ringrift.train.network.vectors import (
+    Accumulator,
     Array,
     Emitter,
     Floats,
@@ -35,6 +38,11 @@ from ringrift.train.network.vectors import (
 
 _MASK_BITS = 16
 _WORD_BITS = 64
+_FEATURE_GROUPS = {
+    **{first + POSSIBLE: range(first, first + GAINS) for first in range(0, CUT_OFF, GAINS)},
+    **{index: range(index, index + 1) for index in range(CUT_OFF, CELL_FEATURES)},
+}
+"""The cell features that are 0 wherever another feature is, by that feature's index."""
 PLANES_PER_OUTPUT = 2
 """A position's planes are about twice as large as its output, which prefetching allows for."""
 
@@ -118,13 +126,28 @@ def _multiply_cells(
     code: Emitter, by_cell: Array, planes: Array, x: Array, at: Scalar, weight: Array, bias: Array
 ) -> None:
     """Write the cell features' products plus `bias[0]` to `x[at]`, and prefetch `at + 1`."""
-    floats = code.rows * code.columns.stop
+    build, floats = code.build, code.columns.stop
+    following = code.minimum(build.add(at, at.type(1)), build.sub(x.shape[0], at.type(1)))
     prefetchers = (
-        Prefetcher(code, [each.shifted(1)[at] for each in (by_cell, x)], floats),
-        Prefetcher(code, [planes.shifted(1)[at]], PLANES_PER_OUTPUT * floats),
+        Prefetcher(code, [by_cell[following], x[following]], floats),
+        Prefetcher(code, [planes[following]], PLANES_PER_OUTPUT * floats),
     )
-    strips = view_strips(weight.shifted(planes.shape[1]).limit(CELL_FEATURES))
-    emit_multiply(code, by_cell[at], strips, x[at], bias[0], prefetchers=prefetchers)
+    with code.loop(x.shape[2], floats) as left, code.loop(by_cell.shape[1]) as cell:
+        with build.if_then(build.icmp_signed("!=", following, at)):
+            for prefetcher in prefetchers:
+                prefetcher.step()
+        features = by_cell[at][cell]
+        totals = {c: Accumulator(bias[0].shifted(left)[c].vector()) for c in code.columns}
+        for indicator, indices in _FEATURE_GROUPS.items():
+            is_set = features[indicator].scalar()
+            with build.if_then(build.fcmp_unordered("!=", is_set, is_set.type(0))):
+                for index in indices:
+                    factor = code.broadcast(features[index].scalar())
+                    row = weight.shifted(planes.shape[1])[index].shifted(left)
+                    for column, total in totals.items():
+                        total.add(row[column].vector().times(factor))
+        for column, total in totals.items():
+            x[at][cell].shifted(left)[column].store(total.load())
 
 
 @kernel
@@ -147,14 +170,12 @@ def apply_sparse_stem(
     for at in range(len(x)):
         inputs, out = planes[at], x[at]
         _split_planes(stem, tile, inputs)
-        copy(stem.bias, bias[0])
-        for i in range(overall.shape[1]):
-            _add_row(tile, weight, t.planes + CELL_FEATURES + i, overall[at, i], bias, 0)
-        for plane in range(t.planes):
-            _add_row(tile, weight, plane, stem.constants[plane], bias, 0)
+        global_weight = weight[t.planes + CELL_FEATURES :]
+        multiply_vector(tile, overall[at], global_weight, stem.bias, LINEAR, bias[0])
+        multiply_vector(tile, stem.constants, weight[: t.planes], bias[0], LINEAR, bias[0])
         _multiply_cells(tile, by_cell, planes, x, at, weight, bias)
         _apply_differences(stem, tile, inputs, weight, out, False)
-        if floor > -np.inf:
+        if floor > LINEAR:
             _clamp_cells(tile, out, t.cells, floor)
 
 

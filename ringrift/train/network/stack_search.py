@@ -9,6 +9,7 @@ from ringrift.train.network.bitboards import (
     single_like,
 )
 from ringrift.train.network.narrow_search import FIRST_LANDING_ROW, search_variants
+from ringrift.train.network.plain_moves import find_sharp_markers
 from ringrift.train.network.turns import (
     CELL,
     HEIGHT,
@@ -120,6 +121,25 @@ def explore_stack(
         landings: [squares, GAINS] running maxima by first destination, updated if `placed` is 0.
     """
     _explore(turn, turn.board[0], cell, placed, moves, deep, best, landings)
+
+
+@kernel
+def _prepare_narrow(turn: Turn, _like: Bitboard) -> None:
+    find_sharp_markers(turn)
+
+
+@kernel
+def _prepare_wide(_turn: Turn, _like: Bitboard) -> None:
+    pass
+
+
+_prepare = select_by_width(_prepare_narrow, _prepare_wide)
+
+
+@kernel
+def prepare_new_stacks(turn: Turn) -> None:
+    """Prepare to explore new stacks, after `begin_turn`."""
+    _prepare(turn, turn.board[0])
 
 
 @kernel

@@ -20,9 +20,12 @@ from ringrift.train.network.vectors import (
     Prefetcher,
     Scalar,
     Tile,
+    simd_function,
     simd_intrinsic,
 )
 
+RELU, LINEAR = 0.0, -np.inf
+"""Activation functions, expressed as a lower bound on the output."""
 MAX_LANES = 16
 _CACHE_LINE_BYTES = 64
 """Buffer alignment. A vector that straddles two cache lines needs two loads."""
@@ -54,10 +57,16 @@ def fix_width(tile: Tile, width: int) -> Tile:
 
 def split_into_strips(weight: NDArray[np.floating], tile: Tile) -> Floats:
     """Split [..., inputs, outputs] into [..., strips, inputs, width], zero-padding the outputs."""
-    width = tile_width(tile)
-    if padding := -weight.shape[-1] % width:
-        weight = np.pad(weight, [(0, 0)] * (weight.ndim - 1) + [(0, padding)])
-    return aligned_copy(weight.reshape(*weight.shape[:-1], -1, width).swapaxes(-2, -3))
+    strips = pad_outputs(weight, tile).reshape(*weight.shape[:-1], -1, tile_width(tile))
+    return aligned_copy(strips.swapaxes(-2, -3))
+
+
+def pad_outputs(weight: NDArray[np.floating], tile: Tile) -> Floats:
+    """Return an aligned copy whose last axis is zero-padded to a multiple of the tile width."""
+    *shape, outputs = weight.shape
+    padded = aligned_zeros(*shape, outputs + -outputs % tile_width(tile))
+    padded[..., :outputs] = weight
+    return padded
 
 
 def aligned_empty(*shape: int) -> Floats:
@@ -158,17 +167,33 @@ def emit_outer_products(code: Emitter, x: Array, y: Array, out: Array) -> None:
 def emit_add_multiple(code: Emitter, x: Array, factor: Scalar, out: Array) -> None:
     """Add factor * x to `out`."""
     with code.loop(x.shape[0], code.lanes) as left:
-        out[left].store(out[left].vector() + x[left].vector() * code.broadcast(factor))
+        out[left].store(out[left].vector() + x[left].vector().times(code.broadcast(factor)))
 
 
 @simd_intrinsic
-def add_dot(code: Emitter, x: Array, y: Array, out: Array) -> None:
-    """Add x @ y to out[0]."""
+def multiply_vector(
+    code: Emitter, x: Array, weight: Array, bias: Array, floor: Scalar, out: Array
+) -> None:
+    """Write max(x @ weight + bias, floor) to `out`. `x` and `out` may be longer than needed."""
+    with code.loop(bias.shape[0], code.columns.stop) as left:
+        totals = {c: Accumulator(bias.shifted(left)[c].vector()) for c in code.columns}
+        with code.loop(weight.shape[0]) as i:
+            factor = code.broadcast(x[i].scalar())
+            for column, total in totals.items():
+                total.add(weight[i].shifted(left)[column].vector().times(factor))
+        for column, total in totals.items():
+            out.shifted(left)[column].store(total.load().clamp_min(code.broadcast(floor)))
+
+
+@simd_function
+def dot_rows(code: Emitter, x: Array, row: Scalar, y: Array, y_row: Scalar) -> Scalar:
+    """Return x[row] @ y[y_row]."""
     total = Accumulator(code.zero)
-    with code.loop(x.shape[0], code.columns.stop) as left:
+    with code.loop(x.shape[1], code.columns.stop) as left:
+        first, second = x[row].shifted(left), y[y_row].shifted(left)
         for column in code.columns:
-            total.add(x.shifted(left)[column].vector() * y.shifted(left)[column].vector())
-    out.add_lanes(total.load())
+            total.add(first[column].vector() * second[column].vector())
+    return total.load().sum_lanes()
 
 
 @simd_intrinsic
@@ -184,6 +209,18 @@ def sum_rows(code: Emitter, x: Array, factor: Scalar, out: Array) -> None:
 
 
 @simd_intrinsic
+def max_rows(code: Emitter, x: Array, out: Array) -> None:
+    """Write out = x.max(axis=0), for x >= 0."""
+    with code.loop(x.shape[1], code.columns.stop) as left:
+        maxima = {column: Accumulator(code.zero) for column in code.columns}
+        with code.loop(x.shape[0]) as row:
+            for column, top in maxima.items():
+                top.store(top.load().clamp_min(x[row].shifted(left)[column].vector()))
+        for column, top in maxima.items():
+            out.shifted(left)[column].store(top.load())
+
+
+@simd_intrinsic
 def add_scaled(code: Emitter, x: Array, scale: Array, out: Array) -> None:
     """Write out = relu(out + x * scale), with a scale for each column."""
     with code.loop(x.shape[0]) as row, code.loop(x.shape[1], code.columns.stop) as left:
@@ -191,6 +228,5 @@ def add_scaled(code: Emitter, x: Array, scale: Array, out: Array) -> None:
             value, multiplier, target = (
                 array.shifted(left)[column] for array in (x[row], scale, out[row])
             )
-            target.store(
-                (value.vector() * multiplier.vector() + target.vector()).clamp_min(code.zero)
-            )
+            total = value.vector().times(multiplier.vector()) + target.vector()
+            target.store(total.clamp_min(code.zero))

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 
 from ringrift.engine.by_address import pin
 from ringrift.train.network.flat_state import FlatState
-from ringrift.train.network.fused import list_policy_terms
+from ringrift.train.network.fused_weights import list_policy_terms
 from ringrift.train.network.layers import BoardConvolution, ResidualBlock
 from ringrift.train.network.network import Network
 from ringrift.train.network.tile import (
@@ -69,7 +69,7 @@ class Weights(NamedTuple):
         seats: The layer that outputs wins, then any ranks, then any eliminations.
         policy: The policy head.
         owner: The ownership head, if any.
-        terms: The result of `fused.list_policy_terms`.
+        terms: The result of `fused_weights.list_policy_terms`.
         buffers: The network's running statistics, which are not copied.
         running: [norms, 2, width], the `Indices` of each running mean and variance in `buffers`.
     """

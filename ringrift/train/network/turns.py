@@ -153,6 +153,7 @@ class Turn(NamedTuple):
     steps: Integers  # [rows, _STEP_SIZE]
     boards: Bitboards  # [rows, HELD + SEATS]
     targets: Integers  # [squares, 3] the stacks in line with a step of `narrow_search`
+    sharp: Integers  # [2] bitboards from `plain_moves.find_sharp_markers`
     results: Integers  # [masks + squares, GAINS] its gains, all 0 between searches
     held: Bitboards  # [SEATS] stacks in the end-of-turn position being scored
     end: Integers  # [GAINS] gains of that position
@@ -211,6 +212,7 @@ def new_turn(config: Config, rules: Tables | None = None, version: int = 1) -> T
         steps=zeros(rows, _STEP_SIZE),
         boards=bitboards.new_bitboards(t, rows, HELD + SEATS),
         targets=zeros(size, 3),
+        sharp=zeros(2),
         results=zeros((1 << MAX_PLACED) + size, GAINS),
         held=bitboards.new_bitboards(t, SEATS),
         end=zeros(GAINS),
@@ -389,6 +391,15 @@ def merge_result(turn: Turn, gains: Integers, rings: int, territory: int, lead: 
     gains[RINGS] = max(gains[RINGS], rings)
     gains[TERRITORY] = max(gains[TERRITORY], territory)
     gains[LEAD] = max(gains[LEAD], lead)
+
+
+@inline_kernel
+def record_result(turn: Turn, row: int, rings: int, territory: int, lead: int) -> None:
+    """Merge what a turn gains into a row of `turn.results`."""
+    result = turn.results[uint64(row)]
+    result[RINGS] = max(result[RINGS], rings)
+    result[TERRITORY] = max(result[TERRITORY], territory)
+    result[LEAD] = max(result[LEAD], lead)
 
 
 @kernel

@@ -154,6 +154,10 @@ class Vector:
         factor = other.value if isinstance(other, Vector) else kind([other] * kind.count)
         return Vector(self.build, self.build.fmul(self.value, factor, flags=_FMA_FLAGS))
 
+    def times(self, other: "Vector") -> "Vector":
+        """Multiply and round. Unlike `*`, this is never fused, so every CPU gets the same bits."""
+        return Vector(self.build, self.build.fmul(self.value, other.value))
+
     def __truediv__(self, other: "Vector") -> "Vector":
         return Vector(self.build, self.build.fdiv(self.value, other.value))
 
@@ -172,10 +176,18 @@ class Vector:
         small = (self.clamp_min(floor) * -1.0).clamp_min(floor) * -(0.5**_EXP_SQUARINGS)
         result = constant(1 / math.factorial(_EXP_DEGREE))
         for power in reversed(range(_EXP_DEGREE)):
-            result = result * small + constant(1 / math.factorial(power))
+            result = result.times(small) + constant(1 / math.factorial(power))
         for _ in range(_EXP_SQUARINGS):
-            result *= result
+            result = result.times(result)
         return result
+
+    def sum_lanes(self) -> Scalar:
+        """Return the sum of the lanes, in whichever order is fastest."""
+        number, kind = ir.FloatType(), self.value.type
+        signature = ir.FunctionType(number, [number, kind])
+        name = f"llvm.vector.reduce.fadd.v{kind.count}f32"
+        add = cgutils.get_or_insert_function(self.build.module, signature, name)
+        return self.build.call(add, [number(-0.0), self.value], fastmath=("reassoc",))
 
     def find_differences(self, other: "Vector") -> Scalar:
         """Return an integer with a bit for each lane, which is set unless the lanes are equal."""
@@ -270,12 +282,8 @@ class Array:
 
     def add_lanes(self, vector: Vector) -> None:
         """Add the horizontal sum of `vector` to the first element."""
-        build, number = self.code.build, ir.FloatType()
-        kind = ir.FunctionType(number, [number, self.code.vector_type])
-        name = f"llvm.vector.reduce.fadd.v{self.code.lanes}f32"
-        add = cgutils.get_or_insert_function(build.module, kind, name)
-        total = build.call(add, [self.scalar(), vector.value], fastmath=("reassoc",))
-        build.store(total, self.pointer)
+        build = self.code.build
+        build.store(build.fadd(self.scalar(), vector.sum_lanes()), self.pointer)
 
     def _as_vector(self) -> Any:
         return self.code.build.bitcast(self.pointer, self.code.vector_type.as_pointer())
@@ -310,15 +318,23 @@ class Prefetcher:
 
 def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
     """Wrap `write(emitter, *args)` as an intrinsic that kernels call as `write(tile, *args)`."""
+    return _create_intrinsic(write, types.void)
 
+
+def simd_function(write: Callable[..., Scalar]) -> Callable[..., float]:
+    """Like `simd_intrinsic`, for a function that returns a float32."""
+    return _create_intrinsic(write, types.float32)
+
+
+def _create_intrinsic(write: Callable[..., Scalar], result_type: Any) -> Any:
     def resolve_types(_typing: Any, tile: Any, *kinds: Any) -> Any:
         def generate(context: Any, build: Any, _signature: Any, arguments: Any) -> Any:
             code = Emitter(build, *(part.count for part in tile.types))
             values = zip(kinds, cgutils.unpack_tuple(build, arguments[1]), strict=True)
-            write(code, *(_wrap_argument(context, code, kind, value) for kind, value in values))
-            return context.get_dummy_value()
+            result = write(code, *(_wrap_argument(context, code, *each) for each in values))
+            return context.get_dummy_value() if result is None else result
 
-        return types.void(tile, cast(Any, types).StarArgTuple.from_types(kinds)), generate
+        return result_type(tile, cast(Any, types).StarArgTuple.from_types(kinds)), generate
 
     return cast(Any, intrinsic)(resolve_types)
 

@@ -12,19 +12,20 @@ import math
 
 import numpy as np
 
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.jit import inline_kernel, int64, kernel
 from ringrift.engine.state import WINNER
 from ringrift.train.search.policy import edge_visits, proof_rank
-from ringrift.train.search.tree import ROOT, Forest
+from ringrift.train.search.tree import ROOT, Forest, get_expanded_edge
 
 # These were tuned together, by perturbing all of them in each game of equal-time matches on the
 # small boards. Constants in units of value apply to an even position, and scale with `_spread`.
 ROOT_EXPLORATION = 0.7
 EXPLORATION = 0.45
 PRIOR_TEMPERATURE = 1.25
+PLACEMENT_PRIOR_TEMPERATURE = 1.6
 UNVISITED_PENALTY = 0.06
 """How far below its parent an unvisited edge is valued, once the likely edges have been visited."""
-BACKUP_TEMPERATURE = 0.12
+BACKUP_TEMPERATURE = 0.08
 """A child's weight in its parent's value falls by a factor of e for this gap to the best child."""
 STOP_VISITS = 2
 STOP_SHARE = 0.42
@@ -38,7 +39,7 @@ LOG_VISITS_WEIGHT = 2.5
 _MIN_VARIANCE = 0.04
 
 
-@kernel
+@inline_kernel
 def _mean_value(f: Forest, g: int, node: int, seat: int) -> float:
     return f.total[g, node, seat] / f.visits[g, node]
 
@@ -59,12 +60,13 @@ def select_edge(f: Forest, g: int, node: int) -> int:
     bonus = exploration * _spread(value) * math.sqrt(f.visits[g, node])
     best = int64(-1)
     best_score = -np.inf
-    unvisited = int64(-1)
+    unvisited = first + int64(f.favorite[g, node]) if f.favorite[g, node] >= 0 else int64(-1)
     visited_prior = 0.0
-    for e in range(first, first + int64(f.choices[g, node])):
+    for i in range(f.children[g, node]):
+        e = get_expanded_edge(f, g, node, i)
         child = int64(f.child[g, e])
-        if child < 0 or f.visits[g, child] == 0:
-            if unvisited < 0 or f.prior[g, e] > f.prior[g, unvisited]:
+        if f.visits[g, child] == 0:
+            if unvisited < 0 or (f.prior[g, e], -e) > (f.prior[g, unvisited], -unvisited):
                 unvisited = e
         else:
             visited_prior += f.prior[g, e]
@@ -83,15 +85,14 @@ def select_edge(f: Forest, g: int, node: int) -> int:
 def _average_children(f: Forest, g: int, node: int, best_value: float) -> None:
     """Average a node's evaluation and its children, discounting those below `best_value`."""
     seat = int64(f.seat[g, node])
-    first = int64(f.first[g, node])
     columns = f.own.shape[2]
     temperature = BACKUP_TEMPERATURE * _spread(max(best_value, f.own[g, node, seat]))
     weight = 1.0
     for column in range(columns):
         f.total[g, node, column] = f.own[g, node, column]
-    for e in range(first, first + int64(f.choices[g, node])):
-        child = int64(f.child[g, e])
-        if child >= 0 and f.visits[g, child] > 0:
+    for i in range(f.children[g, node]):
+        child = int64(f.child[g, get_expanded_edge(f, g, node, i)])
+        if f.visits[g, child] > 0:
             discount = math.exp((_mean_value(f, g, child, seat) - best_value) / temperature)
             weight += discount * f.visits[g, child]
             for column in range(columns):
@@ -104,15 +105,14 @@ def _average_children(f: Forest, g: int, node: int, best_value: float) -> None:
 def _update_node(f: Forest, g: int, node: int) -> None:
     """Recompute an evaluated node's visit count, value and proof from its children."""
     seat = int64(f.seat[g, node])
-    first = int64(f.first[g, node])
     count = int64(f.choices[g, node])
     best = int64(-1)
     best_value = -np.inf
     proven = 0
     f.visits[g, node] = 1
-    for e in range(first, first + count):
-        child = int64(f.child[g, e])
-        if child >= 0 and f.visits[g, child] > 0:
+    for i in range(f.children[g, node]):
+        child = int64(f.child[g, get_expanded_edge(f, g, node, i)])
+        if f.visits[g, child] > 0:
             f.visits[g, node] += f.visits[g, child]
             proven += f.proof[g, child] >= 0
             value = np.inf if f.proof[g, child] == seat else _mean_value(f, g, child, seat)
@@ -185,9 +185,9 @@ def is_settled(f: Forest, g: int) -> bool:
     leader = int64(0)
     max_visits = 0
     runner_up_visits = 0
-    for e in range(int64(f.choices[g, 0])):
-        child = f.child[g, e]
-        visits = int64(f.visits[g, child]) if child >= 0 else 0
+    for i in range(f.children[g, 0]):
+        e = get_expanded_edge(f, g, ROOT, i)
+        visits = int64(f.visits[g, f.child[g, e]])
         runner_up_visits = max(runner_up_visits, min(visits, max_visits))
         if visits > max_visits:
             leader = e

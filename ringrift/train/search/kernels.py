@@ -15,10 +15,9 @@ from numpy.typing import NDArray
 
 from ringrift.engine import moves
 from ringrift.engine.config import Config
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels import (
     action_index,
-    position_hash,
     transform_choice,
     transform_row,
     write_planes,
@@ -27,8 +26,9 @@ from ringrift.engine.kernels.symmetry import Symmetries, symmetries_for
 from ringrift.engine.moves import move_kind
 from ringrift.engine.notation import get_board_name
 from ringrift.engine.rng import Rng, randbelow, uniform
-from ringrift.engine.state import Row, Tables
+from ringrift.engine.state import PHASE, RING_PLACEMENT, Row, Tables
 from ringrift.train.search import best_first
+from ringrift.train.search.best_first import PLACEMENT_PRIOR_TEMPERATURE, PRIOR_TEMPERATURE
 from ringrift.train.search.policy import (
     edge_visits,
     mixed_value,
@@ -47,9 +47,12 @@ from ringrift.train.search.tree import (
     SearchScratch,
     absolute_values,
     back_up,
+    copy_transposition,
     expand,
     find_node,
+    index_edges,
     init_root,
+    register_evaluation,
     reuse_subtree,
 )
 
@@ -79,7 +82,7 @@ def transform_leaf(f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g:
     if m.used.shape[0] == 1:
         return
     row = f.state[g, f.leaf[g]]
-    w.draw[0] = position_hash(t, row) ^ f.salt[g]
+    w.draw[0] = f.key[g, f.leaf[g]] ^ f.salt[g]
     k = int64(m.used[randbelow(w.draw, m.used.shape[0])])
     f.turned[g] = k
     if k > 0:
@@ -106,21 +109,24 @@ def _transform_action(
 
 
 @kernel
-def _get_logit_index(
-    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, edge: int
+def list_leaf_actions(
+    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, out: NDArray[np.int64]
 ) -> int:
-    """Return the edge's policy index under the symmetry applied to the leaf."""
+    """Write the policy index of each of the leaf's edges under its symmetry. Return the count."""
     k = int64(f.turned[g])
-    action = int64(f.action[g, edge])
+    first = int64(f.first[g, f.leaf[g]])
+    actions = f.action[g, first : first + int64(f.choices[g, f.leaf[g]])]
     if k == 0:
-        return action
-    if not _is_transform_cacheable(move_kind(f.move[g, edge])):
-        return _transform_action(f, t, m, w, g, k, edge)
-    cached = int64(m.action[k, action])
-    if cached < 0:
-        cached = _transform_action(f, t, m, w, g, k, edge)
-        m.action[k, action] = cached
-    return cached
+        copy(actions, out[: len(actions)])
+        return len(actions)
+    for i in range(len(actions)):
+        is_cacheable = _is_transform_cacheable(move_kind(f.move[g, first + i]))
+        out[i] = m.action[k, actions[i]] if is_cacheable else -1
+        if out[i] < 0:
+            out[i] = _transform_action(f, t, m, w, g, k, first + i)
+            if is_cacheable:
+                m.action[k, actions[i]] = out[i]
+    return len(actions)
 
 
 @kernel
@@ -129,8 +135,8 @@ def read_logits(
 ) -> None:
     """Copy the network's logits to the leaf's edges, undoing the symmetry."""
     first = int64(f.first[g, f.leaf[g]])
-    for e in range(first, first + int64(f.choices[g, f.leaf[g]])):
-        f.logit[g, e] = logits[_get_logit_index(f, t, m, w, g, e)]
+    for i in range(list_leaf_actions(f, t, m, w, g, w.legal)):
+        f.logit[g, first + i] = logits[w.legal[i]]
 
 
 @kernel
@@ -148,10 +154,8 @@ def list_legal_logit_indices(
     """
     n = int64(0)
     for r in range(slots.shape[0]):
-        g = slots[r]
-        first = int64(f.first[g, f.leaf[g]])
-        for e in range(first, first + int64(f.choices[g, f.leaf[g]])):
-            wanted[n] = r * t.actions + _get_logit_index(f, t, m, w, g, e)
+        for _ in range(list_leaf_actions(f, t, m, w, slots[r], wanted[n:])):
+            wanted[n] += r * t.actions
             n += 1
     return n
 
@@ -197,20 +201,23 @@ def _write_priors(f: Forest, w: SearchScratch, g: int, node: int, for_best_first
     """Convert a node's logits to priors. Best-first search flattens them and adds root noise."""
     first = int64(f.first[g, node])
     count = int64(f.choices[g, node])
-    for i in range(count):
-        w.score[i] = f.logit[g, first + i]
-        if for_best_first:
-            noise = f.noise[g, i] if node == 0 else 0.0
-            w.score[i] = (w.score[i] + noise) / best_first.PRIOR_TEMPERATURE
-    softmax(w.score, count)
-    for i in range(count):
-        f.prior[g, first + i] = w.score[i]
+    scores = w.score[:count]
+    copy(f.logit[g, first:], scores)
+    if for_best_first:
+        is_placement = f.state[g, node, PHASE] == RING_PLACEMENT
+        temperature = PLACEMENT_PRIOR_TEMPERATURE if is_placement else PRIOR_TEMPERATURE
+        for i in range(count):
+            scores[i] = (scores[i] + (f.noise[g, i] if node == 0 else 0.0)) / temperature
+    softmax(scores, count)
+    copy(scores, f.prior[g, first : first + count])
+    f.has_priors[g, node] = True
+    index_edges(f, g, node)
 
 
 @kernel
 def prepare_reused_root(f: Forest, w: SearchScratch, g: int, retained: int) -> None:
     """Adapt an evaluated root to its new edges and noise, and restore `retained` nodes' visits."""
-    if not f.judged[g, 0]:
+    if not f.has_priors[g, 0]:
         return
     _write_priors(f, w, g, ROOT, f.is_best_first[g])
     if f.is_best_first[g]:
@@ -243,15 +250,16 @@ def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
     # edge capacity if the arrays are full.
     node = ROOT
     while node > 0 or not _is_finished(f, g):
-        if not f.judged[g, node]:
-            f.leaf[g] = node
-            f.status[g] = WAITING
-            return 0
+        is_judged = f.judged[g, node] or (node > 0 and copy_transposition(f, g, node))
         is_resolved = f.seat[g, node] < 0 or (node > 0 and f.proof[g, node] >= 0)
-        if is_resolved or f.visits[g, node] == 0:
+        if is_judged and (is_resolved or f.visits[g, node] == 0):
             _visit_leaf(f, g, node)
             node = ROOT
             continue
+        if not f.has_priors[g, node]:
+            f.leaf[g] = node
+            f.status[g] = WAITING
+            return 0
         edge = _select_edge(f, w, g, node)
         if f.child[g, edge] < 0:
             capacity = expand(f, t, w, g, node, edge)
@@ -290,10 +298,39 @@ def encode(
 ) -> None:
     """Encode the pending leaf of `slots[r]` into `planes[r]` for each r in [low, high)."""
     for r in range(low, high):
-        g = slots[r]
-        transform_leaf(f, t, m, w, g)
-        row = f.image[g] if f.turned[g] > 0 else f.state[g, f.leaf[g]]
-        write_planes(t, row, planes[r], w.scratch)
+        encode_leaf(f, t, m, w, slots[r], planes[r])
+
+
+@kernel
+def encode_leaf(
+    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, planes: NDArray[np.float32]
+) -> None:
+    """Encode a slot's pending leaf under its symmetry."""
+    transform_leaf(f, t, m, w, g)
+    write_planes(t, f.image[g] if f.turned[g] > 0 else f.state[g, f.leaf[g]], planes, w.scratch)
+
+
+@kernel
+def finish_leaf(
+    f: Forest, t: Tables, w: SearchScratch, g: int, values: NDArray[np.float32], has_logits: bool
+) -> None:
+    """Store and back up a leaf's `values` [V], which are relative to the mover.
+
+    The logits may be missing, except at the root. If the search needs them later, the node becomes
+    the leaf again, which does not count as a simulation and does not change the result.
+    """
+    node = int64(f.leaf[g])
+    if has_logits:
+        _write_priors(f, w, g, node, bool(f.is_best_first[g]))
+    if not f.judged[g, node]:
+        seat = int64(f.seat[g, node])
+        for start in range(0, f.own.shape[2], t.players):
+            end = start + t.players
+            absolute_values(values[start:end], seat, f.own[g, node, start:end])
+        f.judged[g, node] = True
+        register_evaluation(f, g, node)
+        _visit_leaf(f, g, node)
+    f.status[g] = DONE if _is_finished(f, g) else SEARCHING
 
 
 @kernel
@@ -313,17 +350,8 @@ def apply_evaluations(
     `logits` is [batch, actions], and `values` is [batch, V] relative to the mover.
     """
     for r in range(low, high):
-        g = slots[r]
-        node = int64(f.leaf[g])
-        read_logits(f, t, m, w, g, logits[r])
-        _write_priors(f, w, g, node, bool(f.is_best_first[g]))
-        seat = int64(f.seat[g, node])
-        for start in range(0, f.own.shape[2], t.players):
-            end = start + t.players
-            absolute_values(values[r, start:end], seat, f.own[g, node, start:end])
-        f.judged[g, node] = True
-        _visit_leaf(f, g, node)
-        f.status[g] = DONE if _is_finished(f, g) else SEARCHING
+        read_logits(f, t, m, w, slots[r], logits[r])
+        finish_leaf(f, t, w, slots[r], values[r], True)
 
 
 @kernel

@@ -10,8 +10,8 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel, uint64
-from ringrift.train.search.tree import ROOT, Forest, SearchScratch
+from ringrift.engine.jit import int64, kernel
+from ringrift.train.search.tree import ROOT, Forest, SearchScratch, get_expanded_edge
 
 # Visit offset in the value scaling (Danihelka et al. 2022, section 5).
 C_VISIT = 50.0
@@ -33,18 +33,6 @@ def edge_visits(f: Forest, g: int, edge: int) -> int:
 
 
 @kernel
-def _find_expanded_edge(f: Forest, g: int, edge: int, end: int) -> int:
-    """Return the first edge in [edge, end) that has a child, or else `end`.
-
-    A placement has up to 1,400 edges, of which a search expands a few.
-    """
-    children = f.child[g]
-    while edge < end and children[uint64(edge)] < 0:
-        edge += 1
-    return edge
-
-
-@kernel
 def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
     """Return the value estimate that `seat` assigns to the unvisited edges of `node`.
 
@@ -57,14 +45,12 @@ def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
 @kernel
 def _summarize_visits(f: Forest, g: int, node: int, seat: int) -> tuple[float, int]:
     """Return `mixed_value`, and the maximum visit count of the node's edges."""
-    first = int64(f.first[g, node])
-    end = first + int64(f.choices[g, node])
     visits = 0
     max_visits = 0
     weight = 0.0
     weighted = 0.0
-    e = _find_expanded_edge(f, g, first, end)
-    while e < end:
+    for i in range(f.children[g, node]):
+        e = get_expanded_edge(f, g, node, i)
         n = edge_visits(f, g, e)
         if n > 0:
             p = max(float(f.prior[g, e]), _MIN_PRIOR)
@@ -72,7 +58,6 @@ def _summarize_visits(f: Forest, g: int, node: int, seat: int) -> tuple[float, i
             max_visits = max(max_visits, n)
             weight += p
             weighted += p * f.total[g, f.child[g, e], seat] / n
-        e = _find_expanded_edge(f, g, e + 1, end)
     own = f.own[g, node, seat]
     if visits == 0:
         return own, max_visits
@@ -95,15 +80,14 @@ def write_scores(f: Forest, g: int, node: int, out: NDArray[np.float64]) -> None
     logits = f.logit[g, first:end]
     for i in range(len(logits)):
         out[i] = logits[i] + scale * value
-    e = _find_expanded_edge(f, g, first, end) if max_visits > 0 else end
-    while e < end:
+    for i in range(f.children[g, node]):
+        e = get_expanded_edge(f, g, node, i)
         n = edge_visits(f, g, e)
         if n > 0:
             child = f.child[g, e]
             out[e - first] = f.logit[g, e] + scale * (f.total[g, child, seat] / n)
             if f.proof[g, child] >= 0:
                 out[e - first] += _PROVEN_SCORE if f.proof[g, child] == seat else -_PROVEN_SCORE
-        e = _find_expanded_edge(f, g, e + 1, end)
 
 
 @kernel

@@ -2,7 +2,8 @@
 
 Every array is indexed first by slot (`g` in the kernels), and slots are independent. Node 0 is the
 root, and a node always comes after its parent. A node's edges are [first, first + choices), and an
-edge's visit count is stored in its child.
+edge's visit count is stored in its child. A placement has up to 1,400 edges, of which a search
+expands a few, so each node also lists its expanded edges.
 
 `back_up` serves sequential halving and rollouts; `best_first` has its own backup. With two players,
 it propagates exact results (Winands, Bjornsson and Saito, "Monte-Carlo tree search solver", 2008):
@@ -21,8 +22,15 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, int64, kernel
-from ringrift.engine.kernels import action_index, choose, list_choices, ranking, settle
+from ringrift.engine.jit import copy, inline_kernel, int64, kernel, uint64
+from ringrift.engine.kernels import (
+    action_index,
+    choose,
+    list_choices,
+    position_hash,
+    ranking,
+    settle,
+)
 from ringrift.engine.moves import CAPTURE_NEXT, MOVE, PLACE, field_a, field_b, move_kind
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import (
@@ -51,7 +59,7 @@ _EDGES_PER_NODE = 64
 # Cache entries per cell for placements, indexed by ring count (0 to 3).
 KNOWN_COUNTS = PLACE_PLANES + 1
 
-_EDGE_ARRAYS = ("move", "action", "child", "logit", "prior", "noise")
+_EDGE_ARRAYS = ("move", "action", "child", "logit", "prior", "noise", "expanded")
 
 
 class Forest(NamedTuple):
@@ -78,7 +86,12 @@ class Forest(NamedTuple):
     first: NDArray[np.int32]  # [G, N]
     choices: NDArray[np.int32]  # [G, N]
     visits: NDArray[np.int32]  # [G, N] 0 for a reused node that this search has not visited
-    judged: NDArray[np.bool_]  # [G, N] whether `own`, `logit` and `prior` are set
+    judged: NDArray[np.bool_]  # [G, N] whether `own` is set
+    has_priors: NDArray[np.bool_]  # [G, N] whether `logit` and `prior` are set, which may be later
+    children: NDArray[np.int32]  # [G, N] number of expanded edges
+    favorite: NDArray[np.int32]  # [G, N] offset of the likeliest unexpanded edge, or -1
+    key: NDArray[np.uint64]  # [G, N] position hash
+    by_key: NDArray[np.int32]  # [G, a power of two] a node that may have a key with these low bits
     proof: NDArray[np.int8]  # [G, N] seat that is proven to win, or -1
     own: NDArray[np.float64]  # [G, N, V] the node's evaluation or terminal utilities
     total: NDArray[np.float64]  # [G, N, V] the node's mean values, multiplied by its visits
@@ -88,6 +101,7 @@ class Forest(NamedTuple):
     logit: NDArray[np.float32]  # [G, E]
     prior: NDArray[np.float32]  # [G, E] softmax of the logits over the node's edges
     noise: NDArray[np.float64]  # [G, E] Gumbel noise, used only for root edges
+    expanded: NDArray[np.int16]  # [G, E] from each node's `first`: offsets of its expanded edges
     is_best_first: NDArray[np.bool_]  # [G] the rule: best-first or sequential halving
 
 
@@ -152,6 +166,11 @@ def new_forest(
         choices=ints(slots, nodes),
         visits=ints(slots, nodes),
         judged=np.zeros((slots, nodes), dtype=np.bool_),
+        has_priors=np.zeros((slots, nodes), dtype=np.bool_),
+        children=ints(slots, nodes),
+        favorite=ints(slots, nodes),
+        key=np.zeros((slots, nodes), dtype=np.uint64),
+        by_key=ints(slots, 2 << nodes.bit_length()),
         proof=np.zeros((slots, nodes), dtype=np.int8),
         own=np.zeros((slots, nodes, columns)),
         total=np.zeros((slots, nodes, columns)),
@@ -161,6 +180,7 @@ def new_forest(
         logit=np.zeros((slots, edges), dtype=np.float32),
         prior=np.zeros((slots, edges), dtype=np.float32),
         noise=np.zeros((slots, edges)),
+        expanded=np.zeros((slots, edges), dtype=np.int16),
         is_best_first=np.zeros(slots, dtype=np.bool_),
     )
 
@@ -275,6 +295,9 @@ def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal
     f.proof[g, node] = -1
     f.seat[g, node] = row[SEAT] if legal > 0 else -1
     f.judged[g, node] = legal == 0
+    f.has_priors[g, node] = False
+    f.children[g, node] = 0
+    f.key[g, node] = position_hash(t, row)
     f.total[g, node, :] = 0.0
     if legal == 0:
         ranking(t, row, w.ranks)
@@ -321,7 +344,68 @@ def expand(f: Forest, t: Tables, w: SearchScratch, g: int, node: int, edge: int)
         return f.edges[g] + legal
     f.child[g, edge] = new
     _add_node(f, t, w, g, node, legal)
+    index_edges(f, g, node)
     return 0
+
+
+@kernel
+def index_edges(f: Forest, g: int, node: int) -> None:
+    """Update a node's `expanded` edges and its `favorite`, after a change to edges or priors."""
+    first = int64(f.first[g, node])
+    end = first + int64(f.choices[g, node])
+    children, priors, expanded = f.child[g, first:end], f.prior[g, first:end], f.expanded[g, first:]
+    count = 0
+    favorite = -1
+    highest = np.float32(-1)
+    for offset in range(len(children)):
+        if children[offset] >= 0:
+            expanded[count] = offset
+            count += 1
+        elif not priors[offset] <= highest:  # A prior that is NaN must not hide the last edge.
+            favorite = offset
+            highest = priors[offset]
+    f.children[g, node] = count
+    f.favorite[g, node] = favorite
+
+
+@inline_kernel
+def get_expanded_edge(f: Forest, g: int, node: int, index: int) -> int:
+    """Return one of a node's expanded edges, for `index` in `range(f.children[g, node])`."""
+    first = int64(f.first[g, uint64(node)])
+    return first + int64(f.expanded[g, uint64(first + index)])
+
+
+@inline_kernel
+def _get_bucket(f: Forest, g: int, node: int) -> int:
+    return int64(f.key[g, node]) & f.by_key.shape[1] - 1
+
+
+@kernel
+def register_evaluation(f: Forest, g: int, node: int) -> None:
+    """Let `copy_transposition` find an evaluated node."""
+    f.by_key[g, _get_bucket(f, g, node)] = node
+
+
+@kernel
+def copy_transposition(f: Forest, g: int, node: int) -> bool:
+    """Copy the evaluation of a node with the same position, and return whether there is one.
+
+    The root is never copied, because it can lack some edges, and its priors include noise.
+    """
+    twin = int64(f.by_key[g, _get_bucket(f, g, node)])
+    if not (0 < twin < f.nodes[g] and f.judged[g, twin] and f.key[g, twin] == f.key[g, node]):
+        return False
+    count = int64(f.choices[g, node])
+    if count != f.choices[g, twin]:  # The hashes collide.
+        return False
+    copy(f.own[g, twin], f.own[g, node])
+    source, target = int64(f.first[g, twin]), int64(f.first[g, node])
+    copy(f.logit[g, source:], f.logit[g, target : target + count])
+    copy(f.prior[g, source:], f.prior[g, target : target + count])
+    f.judged[g, node] = True
+    f.has_priors[g, node] = f.has_priors[g, twin]
+    index_edges(f, g, node)
+    return True
 
 
 @kernel
@@ -351,6 +435,8 @@ def _move_node(f: Forest, g: int, node: int, to: int, parent: int) -> None:
         copy(f.state[g, node], f.state[g, to])
         f.seat[g, to] = f.seat[g, node]
         f.judged[g, to] = f.judged[g, node]
+        f.has_priors[g, to] = f.has_priors[g, node]
+        f.key[g, to] = f.key[g, node]
         copy(f.own[g, node], f.own[g, to])
     f.parent[g, to] = parent
     f.first[g, to] = first
@@ -388,6 +474,9 @@ def reuse_subtree(f: Forest, w: SearchScratch, g: int, root: int, most: int) -> 
     for e in range(f.edges[g]):
         if f.child[g, e] >= 0:
             f.child[g, e] = w.place[f.child[g, e]]
+    for node in range(kept):
+        index_edges(f, g, node)
+        register_evaluation(f, g, node)
 
 
 @kernel

@@ -37,7 +37,7 @@ MODEL = Weights(sha256="a" * 64, path="a network")
 def constant_models(instead: ObjectPatcher) -> None:
     """Replace every model with a fast, constant evaluator."""
 
-    def load(config: Config, path, *, seed, sha256, device) -> ConstantEvaluator:
+    def load(config: Config, path, *, sha256, **_) -> ConstantEvaluator:
         assert (str(path), sha256) == (MODEL.path, MODEL.sha256)
         even = even_utility(config.players)
         return ConstantEvaluator(tables_for(config), [even] * config.players)

@@ -1,5 +1,7 @@
 """Promotion tests play the served search at equal work, from even openings."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 
@@ -12,8 +14,9 @@ from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import derive_even_openings
 from ringrift.train.games.player import MAX_BUDGET_FACTOR, ServedPlayer
 from ringrift.train.inference.evaluator import load_evaluator
+from ringrift.train.job import run_job
 from ringrift.train.search.search import Search
-from ringrift.wire.job import EvaluationJob, Weights
+from ringrift.wire.job import SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX, EvaluationJob, Weights
 
 CONFIG = Config.parse(ladder.MODEL_CONFIG)
 MODEL = Weights(ladder.MODEL_SHA256, str(ladder.MODEL_PATH))
@@ -83,3 +86,28 @@ def test_holder_that_finds_no_even_opening_can_still_be_challenged(caplog):
 
     (opening,) = derive_even_openings(tables_for(CONFIG), 3, [7], search).values()
     assert opening.is_unbalanced and "not filtered for balance" in caplog.text
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"openings": 1}, {"int8"}),
+        ({"games": (0,), "seed": SERVED_SEED_PREFIX}, {"int8"}),
+        ({"games": (0,), "seed": UNDECIDED_SEED_PREFIX}, {"float32"}),
+        ({"openings": 1, "judge": MODEL}, {"int8", "float32"}),
+    ],
+)
+def test_matches_use_8_bits_except_for_what_an_earlier_release_replays(changes, expected, instead):
+    precisions = set()
+
+    def load(*arguments, **options):
+        evaluator = original(*arguments, **options)
+        precisions.add(evaluator.precision)
+        return evaluator
+
+    original = partial(load_evaluator)
+    instead(load_evaluator, load)
+    job = EvaluationJob(CONFIG.name, "1" * 32, MODEL, "random-1", simulations=2, **changes)
+    run_job(job, JobContext(lambda: 0.0, lambda line: None, lambda: False))
+    assert precisions == expected

@@ -25,12 +25,12 @@ def load(kind, config):
     return kind(load_weights(get_model_path(config), Config.parse(config))[1], device="cpu")
 
 
-def play(config, evaluator, steps):
+def play(config, evaluator, steps, budget):
     """Return everything that self-play has produced after some steps, and its evaluations."""
     batch = GameBatch(
         tables_for(Config.parse(config)),
         evaluator,
-        Budgets(Budget(6, 4), Budget(2, 2), 0.8),
+        Budgets(budget, Budget(2, 2), 0.8),
         ExplorationSettings(),
         run_id="1" * 32,
         source="",
@@ -49,11 +49,12 @@ def play(config, evaluator, steps):
 
 # A large board's placements outgrow the edge arrays, which interrupts the kernel.
 @pytest.mark.parametrize(
-    ("config", "steps"), [("hex8_2p", 300), ("square8_3p", 200), ("square19_2p", 50)]
+    ("config", "steps"), [("hex8_2p", 300), ("square8_3p", 200), ("square19_2p", 80)]
 )
-def test_compiled_steps_equal_those_of_an_overriding_evaluator(config, steps):
+@pytest.mark.parametrize("budget", [Budget(6, 4), Budget(12, 12, "best-first")])
+def test_compiled_steps_equal_those_of_an_overriding_evaluator(config, steps, budget):
     compiled, overriding = load(Evaluator, config), load(CountingEvaluator, config)
     compiled.evaluate_wanted = lambda *_: pytest.fail("evaluated from Python")
-    expected = play(config, overriding, steps)
+    expected = play(config, overriding, steps, budget)
     assert overriding.positions == expected[-1]
-    assert play(config, compiled, steps) == expected
+    assert play(config, compiled, steps, budget) == expected

@@ -8,6 +8,7 @@ import pytest
 import torch
 
 from ringrift.engine.config import Config
+from ringrift.engine.state import tables_for
 from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.train.base import cuda
@@ -19,6 +20,7 @@ from ringrift.train.inference import autotune, forward
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
+from ringrift.train.network.inputs import packed_size
 from ringrift.train.training import trainer
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
@@ -211,9 +213,10 @@ def leave_tf32_off(monkeypatch):
 
 
 def check_precision_on_noise(monkeypatch):
-    monkeypatch.setattr(
-        autotune, "_build_check_inputs", lambda network, _: autotune._random_planes(network, 512)
-    )
+    def draw_noise(network, _device):
+        return autotune.draw_random_inputs(512, packed_size(tables_for(network.outlook.config)))
+
+    monkeypatch.setattr(autotune, "_build_check_inputs", draw_noise)
 
 
 @pytest.mark.extended

@@ -108,7 +108,7 @@ def test_original_network_is_not_modified():
 
 def test_inaccurate_bfloat16_falls_back_to_float32():
     """The value depends on a small difference of large numbers, which bfloat16 loses."""
-    network = randomized_network()
+    network = randomized_network(**ALL_LAYER_TYPES)
     with torch.no_grad():
         network.value.wins.weight[0] = 300
         network.value.wins.weight[1] = 300.3

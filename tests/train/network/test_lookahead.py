@@ -296,7 +296,8 @@ def test_logits_are_distinct_and_sum_origin_and_destination(config):
 def test_inference_matches_the_training_forward_pass(config):
     network = randomized_network(config, outlook=True, stem=1, channels=32)
     torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
-    planes, evaluator = encode_batch(config, sample_decisions(config)[:16]), Evaluator(network)
+    planes = encode_batch(config, sample_decisions(config)[:16])
+    evaluator = Evaluator(network, "float32")
     with torch.inference_mode():
         expected = network(torch.as_tensor(planes))
     logits, values = evaluator.evaluate(planes)
@@ -312,7 +313,8 @@ def test_lookahead_with_a_wide_stem_matches_the_training_forward_pass():
     planes = encode_batch(HEX8, sample_decisions(HEX8)[:10])
     with torch.inference_mode():
         expected = network(torch.as_tensor(planes))
-    np.testing.assert_allclose(Evaluator(network).evaluate(planes)[0], expected.policy, atol=1e-4)
+    logits, _ = Evaluator(network, "float32").evaluate(planes)
+    np.testing.assert_allclose(logits, expected.policy, atol=1e-4)
 
 
 def save_preset(directory, preset):

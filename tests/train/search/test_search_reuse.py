@@ -1,7 +1,10 @@
 """Subtree reuse saves evaluations without changing search results."""
 
+import numpy as np
 import pytest
 
+from ringrift.engine.kernels import new_scratch
+from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.rng import seed_rng
 from ringrift.train.data.replay import Referee
 from ringrift.train.search.search import Budget, Search
@@ -109,3 +112,35 @@ def test_abandoned_search_leaves_no_invalid_evaluation():
     assert decisions_equal(
         run_search(search, 0, states[20], FULL), run_search(fresh, 0, states[20], FULL)
     )
+
+
+class RecordingEvaluator(HashEvaluator):
+    def __init__(self, tables):
+        super().__init__(tables)
+        self.positions = []
+
+    def evaluate(self, planes):
+        self.positions += [each.tobytes() for each in planes]
+        return super().evaluate(planes)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("rule", ["halving", "best-first"])
+def test_transposition_gets_its_own_outputs_without_another_evaluation(rule):
+    saved = 0
+    for start in range(10, 40, 3):
+        tables, state = random_position("hex8_2p", 3, start)
+        evaluator = RecordingEvaluator(tables)
+        search = Search(tables, evaluator, slots=1, simulations=300)
+        run_search(search, 0, state, Budget(300, 4, rule))
+        f = search._forest
+        nodes = np.flatnonzero(f.has_priors[0, : f.nodes[0]])
+        saved += len(nodes) - len(evaluator.positions)
+        planes = np.zeros((len(nodes), tables.planes, tables.height, tables.width), np.float32)
+        write_batch(tables, f.state[0, nodes], planes, new_scratch(tables))
+        for node, each in zip(nodes, planes, strict=True):
+            logits, values = evaluator.evaluate_one(each)
+            edges = f.first[0, node] + np.arange(f.choices[0, node])
+            assert np.array_equal(f.logit[0, edges], logits[f.action[0, edges]])
+            assert f.own[0, node, f.seat[0, node]] == values[0]
+    assert saved > 0

@@ -8,14 +8,12 @@ from ringrift.node.state.work import SelfplayOptions, SelfplayOutcome, SelfplayW
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire import game_files
-from ringrift.wire.job import SearchRule, SelfplayDone, SelfplayJob, ShardWritten
+from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
 
 UNTRAINED = "untrained"
 """The source of shards that were generated without a trained model."""
 RANDOM_OPENINGS, BRANCH_SHARE = 0.9, 0.3
 """The fractions of games that start with random turns or from a position of an earlier game."""
-SEARCH_RULE: SearchRule = "halving"
-"""Best-first search plays better, but has not been shown to train better models."""
 
 
 class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
@@ -50,7 +48,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             branch_share=BRANCH_SHARE,
             shorten_decided=True,
             greedy=True,
-            rule=SEARCH_RULE,
+            rule=work.rule,
             temperature=options.temperature,
             opponent=options.opponent,
             opponent_share=options.opponent_share,

@@ -1,8 +1,8 @@
 """Run simulations without returning to Python between the kernels.
 
-The loop calls the kernels of `Search.step` and `FusedNetwork` in the same order, so the results are
-equal. For a single position, the Python between those calls takes as long as the kernels. For the
-small batches of self-play, it takes a sixth as long.
+The results equal those of `Search.step` with a `FusedNetwork`. For a single position, the Python
+between their kernels would take as long as the kernels. The loop also skips the network where the
+lookahead flags a win, until the search needs that position's priors.
 """
 
 from typing import NamedTuple
@@ -10,9 +10,16 @@ from typing import NamedTuple
 import numpy as np
 
 from ringrift.engine.by_address import pin
-from ringrift.engine.jit import int64, kernel
-from ringrift.train.network.features import LookaheadScratch
-from ringrift.train.network.fused import CompiledPass, FusedNetwork, evaluate_pass
+from ringrift.engine.jit import copy, int64, kernel
+from ringrift.train.network.features import LookaheadScratch, write_position_features
+from ringrift.train.network.fused import (
+    CompiledPass,
+    FusedNetwork,
+    evaluate_pass,
+    write_flagged_win,
+)
+from ringrift.train.network.fused_kernels import compute_listed_logits
+from ringrift.train.network.turns import NO
 from ringrift.train.network.vectors import Floats, Integers, Tile
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import LeafSymmetries
@@ -20,13 +27,60 @@ from ringrift.train.search.tree import WAITING, WIN_SHARE, Forest, SearchScratch
 
 
 class _Batch(NamedTuple):
-    """The inputs and outputs of a batch of up to B slots."""
+    """The inputs and outputs of the up to B positions that the network evaluates together."""
 
     slots: Integers
     planes: Floats  # [B, P, height, width]
     flat_planes: Floats  # the same memory, as [B, P, grid]
-    wanted: Integers
-    values: Floats  # [B, 2 * players] the utilities, followed by the win probabilities
+    values: Floats  # [2 * players] one position's utilities, followed by its win probabilities
+
+
+@kernel
+def _evaluate_batch(
+    f: Forest,
+    m: LeafSymmetries,
+    w: SearchScratch,
+    b: _Batch,
+    p: CompiledPass,
+    tile: Tile,
+    count: int,
+) -> None:
+    """Run the network on the first `count` positions, whose features have been computed."""
+    t = p.stem.tables
+    evaluate_pass(p, tile, b.flat_planes[:count], WIN_SHARE)
+    for row in range(count):
+        g = b.slots[row]
+        actions = w.legal[: kernels.list_leaf_actions(f, t, m, w, g, w.legal)]
+        logits = f.logit[g, f.first[g, f.leaf[g]] :]
+        compute_listed_logits(p.policy, tile, p.features[row], actions, logits)
+        copy(p.utilities[row], b.values[: t.players])
+        copy(p.seats[row], b.values[t.players :])
+        kernels.finish_leaf(f, t, w, g, b.values, True)
+
+
+@kernel
+def _select_new_leaves(
+    f: Forest,
+    m: LeafSymmetries,
+    w: SearchScratch,
+    b: _Batch,
+    p: CompiledPass,
+    look: LookaheadScratch,
+    tile: Tile,
+) -> int:
+    """Like `select_leaves`, but run the network on each skipped position that a search passes."""
+    t = look.tables
+    for g in range(len(f.status)):
+        capacity = kernels.select_leaves(f, t, w, g, g + 1)
+        while f.status[g] == WAITING and f.judged[g, f.leaf[g]]:
+            kernels.encode_leaf(f, t, m, w, g, b.planes[0])
+            write_position_features(look, b.flat_planes[0], p.by_cell[0], p.overall[0], NO)
+            b.slots[0] = g
+            _evaluate_batch(f, m, w, b, p, tile, int64(1))
+            capacity = kernels.select_leaves(f, t, w, g, g + 1)
+        if capacity > 0:
+            return capacity
+    return 0
 
 
 @kernel
@@ -42,26 +96,30 @@ def _simulate(
 ) -> tuple[int, int]:
     t, evaluations = look.tables, int64(0)
     for _ in range(max_batches):
-        capacity = kernels.select_leaves(f, t, w, 0, len(f.status))
+        capacity = _select_new_leaves(f, m, w, b, p, look, tile)
         if capacity > 0:
             return evaluations, capacity
-        count = int64(0)
-        for slot in range(len(f.status)):
-            if f.status[slot] == WAITING:
-                b.slots[count] = slot
-                count += 1
-        if count == 0:
+        count, earlier = int64(0), evaluations
+        for g in range(len(f.status)):
+            if f.status[g] != WAITING:
+                continue
+            evaluations += 1
+            kernels.encode_leaf(f, t, m, w, g, b.planes[count])
+            may_skip = p.trusts_flags > 0 and f.leaf[g] > 0
+            planes, by_cell, overall = b.flat_planes[count], p.by_cell[count], p.overall[count]
+            if write_position_features(look, planes, by_cell, overall, may_skip):
+                write_flagged_win(WIN_SHARE, b.values[t.players :], b.values[: t.players])
+                kernels.finish_leaf(f, t, w, g, b.values, False)
+                continue
+            b.slots[count] = g
+            count += 1
+            if count == len(b.slots):
+                _evaluate_batch(f, m, w, b, p, tile, count)
+                count = int64(0)
+        if count > 0:
+            _evaluate_batch(f, m, w, b, p, tile, count)
+        if evaluations == earlier:
             break
-        slots = b.slots[:count]
-        kernels.encode(f, t, m, w, slots, b.planes, 0, count)
-        wanted = kernels.list_legal_logit_indices(f, t, m, w, slots, b.wanted)
-        evaluate_pass(p, look, tile, b.flat_planes[:count], b.wanted[:wanted], WIN_SHARE)
-        for row in range(count):
-            for seat in range(t.players):
-                b.values[row, seat] = p.utilities[row, seat]
-                b.values[row, t.players + seat] = p.seats[row, seat]
-        kernels.apply_evaluations(f, t, m, w, slots, p.logits, b.values, 0, count)
-        evaluations += count
     return evaluations, int64(0)
 
 
@@ -69,14 +127,13 @@ class SimulationLoop:
     """Runs the simulations of a forest. The arguments come from `FusedNetwork.create_pass`."""
 
     def __init__(self, network: CompiledPass, lookahead: LookaheadScratch, tile: Tile) -> None:
-        t, slots = lookahead.tables, len(network.logits)
-        planes = np.zeros((slots, t.planes, t.height, t.width), np.float32)
+        t, positions = lookahead.tables, len(network.features)
+        planes = np.zeros((positions, t.planes, t.height, t.width), np.float32)
         batch = _Batch(
-            slots=np.zeros(slots, np.int64),
+            slots=np.zeros(positions, np.int64),
             planes=planes,
-            flat_planes=planes.reshape(slots, t.planes, -1),
-            wanted=np.zeros(slots * t.actions, np.int64),
-            values=np.zeros((slots, 2 * t.players), np.float32),
+            flat_planes=planes.reshape(positions, t.planes, -1),
+            values=np.zeros(2 * t.players, np.float32),
         )
         self._arguments = (pin(batch), network, lookahead, tile)
 

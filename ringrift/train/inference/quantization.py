@@ -1,0 +1,52 @@
+"""Decide whether a model runs in 8 bits on the CPU."""
+
+import logging
+from typing import Final
+
+import numpy as np
+from torch import Tensor
+
+from ringrift.train.inference.check_inputs import build_check_planes
+from ringrift.train.network import Network
+from ringrift.train.network.fused import FusedNetwork
+
+MAX_VALUE_ERROR: Final = 0.015
+"""Limit on the RMS change of the win probabilities. A change of 0.012 costs about 8 Elo."""
+MAX_POLICY_ERROR: Final = 0.25
+"""The same for the logits, after subtracting each position's mean change."""
+_CHECKED_POSITIONS: Final = 32
+_CHECKED_LOGITS: Final = 256
+"""For each position. All logits of a large board would take longer than the rest of the check."""
+
+_LOG = logging.getLogger(__name__)
+
+
+def measure_int8_errors(
+    exact: FusedNetwork, rounded: FusedNetwork, planes: Tensor
+) -> tuple[float, float]:
+    """Return the errors that `MAX_VALUE_ERROR` and `MAX_POLICY_ERROR` limit."""
+    count = len(planes)
+    wanted = np.linspace(0, count * exact.actions, count * _CHECKED_LOGITS, False, dtype=np.int64)
+    expected, found = exact(planes, wanted), rounded(planes, wanted)
+    values = (found.wins.softmax(1) - expected.wins.softmax(1)).numpy()
+    logits = found.policy.numpy().take(wanted) - expected.policy.numpy().take(wanted)
+    variances = logits.reshape(count, -1).var(axis=1)
+    return float(np.sqrt(np.mean(values**2))), float(np.sqrt(variances.mean()))
+
+
+def fuse_in_best_precision(folded: Network) -> FusedNetwork:
+    """Return a network's 8-bit version, or float32 if rounding changes its outputs too much."""
+    exact, rounded = FusedNetwork(folded), FusedNetwork(folded, quantized=True)
+    planes = build_check_planes(folded.architecture, _CHECKED_POSITIONS)
+    value_error, policy_error = measure_int8_errors(exact, rounded, planes)
+    if value_error <= MAX_VALUE_ERROR and policy_error <= MAX_POLICY_ERROR:
+        return rounded
+    _LOG.warning(
+        "8-bit inference changes this model's values by %.3f (limit %g) and its logits by %.2f "
+        "(limit %g), so it runs in float32, which is slower.",
+        value_error,
+        MAX_VALUE_ERROR,
+        policy_error,
+        MAX_POLICY_ERROR,
+    )
+    return exact
