@@ -202,6 +202,9 @@ SERVED_TESTS = 19
 RETESTED_PROMOTIONS = 19
 """A title is withdrawn and tested again if its only evaluator fails the known-answer check."""
 
+REJECTED_COPIES = 19
+"""A rollback also rejects the copies on other tracks, unless the track has won a title since."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from ringrift.node.state.formats import (
     GPU_MODELS,
     INHERITED_WEIGHTS,
+    REJECTED_COPIES,
     SAFE_OPERATIONS,
     STORED_TITLES,
     TITLES,
@@ -231,12 +232,22 @@ def _find_survivor(tables: Tables, holder: Model, previous: Model | None) -> Mod
     return max(restored, key=lambda model: model.generation, default=None)
 
 
-def _starts_other_track(tables: Tables, model: Model) -> bool:
-    """Return whether a model began another architecture's track, which outlives its origin."""
+def _outlives_rollback(tables: Tables, model: Model) -> bool:
+    """Return whether a model began another architecture's track, which has since won a title."""
     parent = tables.models.rows[model.parent or ""]
     names = {it.provenance.architecture or None for it in (model, parent)} - {None}
-    is_supported = tables.parameters.current.format >= INHERITED_WEIGHTS
-    return is_supported and model.track != parent.track and len(names) > 1
+    state_format = tables.parameters.current.format
+    if state_format < INHERITED_WEIGHTS or model.track == parent.track or len(names) < 2:
+        return False
+    if state_format < REJECTED_COPIES:
+        return True
+    titles = get_titles(tables.configs, model.config).values()
+    winners = {it for t in titles for it in (t.holder, *t.former) if it not in t.untested}
+    return any(
+        it.track == model.track and it.generation >= model.generation and not it.rolled_back
+        for sha256 in winners
+        if (it := tables.models.rows.get(sha256 or "")) is not None
+    )
 
 
 def _find_models_to_reject(tables: Tables, holder: Model, previous: Model | None) -> set[str]:
@@ -245,7 +256,7 @@ def _find_models_to_reject(tables: Tables, holder: Model, previous: Model | None
     rejected = {holder.sha256}
     for model in tables.models.for_config(holder.config):
         is_descendant = model.parent in rejected and model.generation > restored_generation
-        if is_descendant and not _starts_other_track(tables, model):
+        if is_descendant and not _outlives_rollback(tables, model):
             rejected.add(model.sha256)
     # When a former champion was promoted a second time, its first promotion remains valid.
     if previous is not None and holder.generation < restored_generation and holder.promoted:

@@ -71,16 +71,6 @@ def is_unfinished(state: ClusterState, model: Model) -> bool:
     return model.games_seen >= start
 
 
-def find_grown_preset(
-    state: ClusterState, config: str, settings: PipelineSettings
-) -> Preset | None:
-    """Return the preset of a trial's winner while it is served, unless an operator chose one."""
-    served = find_holder(state, config, CPU_CHAMPION)
-    if served is None or served.track != GROWTH_TRACK or not allows_gpu_track(settings):
-        return None
-    return find_preset(architecture_name(served))
-
-
 def _schedule_trial(state: ClusterState, config: str, games: int) -> tuple[int, int]:
     """Return the start and the end of the first trial that ends after `games` own games."""
     earlier = count_earlier_games(state, config)

@@ -10,13 +10,14 @@ from msgspec import UNSET, UnsetType
 from ringrift.node.pipeline.cluster.devices import can_start_preset
 from ringrift.node.pipeline.cluster.tracks import (
     DEFAULT_GPU_PRESET,
+    allows_gpu_track,
     architecture_name,
     architectures_differ,
     find_track,
     is_gpu_model,
 )
-from ringrift.node.pipeline.models.growth import find_grown_preset, find_trial
-from ringrift.node.pipeline.models.titles import find_holder, find_reference
+from ringrift.node.pipeline.models.growth import find_trial
+from ringrift.node.pipeline.models.titles import find_holder, find_reference, is_replaced_by_import
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
@@ -42,8 +43,8 @@ def select_lineage(
 ) -> tuple[list[Model], Preset | UnsetType]:
     """Return the possible training parents, and the preset to start from if there are none.
 
-    Models with the target architecture are preferred, then those with the newest model's
-    architecture, then all models. An unset preset means `tiny`.
+    The main track prefers the architecture that is set, then that of the served model, and then all
+    models. An unset preset means `tiny`. The other tracks start again after an import has won.
 
     Models from older versions have no recorded architecture. Training continues from them, and the
     resulting model records it.
@@ -55,16 +56,24 @@ def select_lineage(
     ]
     # An import must not change the architecture unless it is promoted.
     recent = list_eligible_models(models, state.configs.rows[config])
-    if track == GROWTH_TRACK:
-        return _select_trial_lineage(state, config, models, settings)
     if track != MAIN_TRACK:
-        return _select_secondary_lineage(models, recent, settings, track)
+        if track == GROWTH_TRACK:
+            models, preset = _select_trial_lineage(state, config, models, settings)
+        else:
+            models, preset = _select_secondary_lineage(models, recent, settings, track)
+        is_replaced = bool(models) and is_replaced_by_import(state, models[-1])
+        return [] if is_replaced and find_origin(state, config, track) else models, preset
     if not state.features.preset_selection or (recent and architecture_name(recent[-1]) is None):
         return models, UNSET
-    if wanted := find_grown_preset(state, config, settings) or settings.network:
+    served = find_holder(state, config, CPU_CHAMPION)
+    has_grown = served is not None and served.track == GROWTH_TRACK and allows_gpu_track(settings)
+    if (wanted := settings.network) and not has_grown:
         matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
         if matching or can_start_preset(state, config, wanted, unreachable):
             return matching, wanted
+    # If another track's model is served, that track already trains its architecture.
+    if served is not None and served in models and architecture_name(served):
+        recent = [served]
     current = [model for model in models if not architectures_differ(model, recent[-1])]
     models = current if is_stored(state, current) else models
     return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET

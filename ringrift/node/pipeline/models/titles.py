@@ -1,5 +1,7 @@
 """Read the titles that `state/titles.py` stores: their holders, and each track's reference."""
 
+from msgspec import UNSET
+
 from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, is_gpu_model
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
@@ -29,3 +31,19 @@ def find_reference(state: ClusterState, model: Model) -> Model | None:
         if find_track(state, holder) == track and not architectures_differ(holder, model):
             return holder
     return champion if is_gpu_model(state, model) else served
+
+
+def is_replaced_by_import(state: ClusterState, model: Model) -> bool:
+    """Return whether a model's lineage ended because an imported model became champion.
+
+    A rollback supersedes models too, but the tracks that it does not reject keep their progress.
+    """
+    row = state.configs.rows[model.config]
+    if not row.supersedes(model):
+        return False
+    restarted_at = row.superseded_through or 0
+    models = (it for it in state.models.newest_first(model.config) if it.generation <= restarted_at)
+    cause = next((it for it in models if it.promoted or it.rolled_back), None)
+    return (
+        cause is not None and cause is not model and cause.promoted and cause.imported is not UNSET
+    )

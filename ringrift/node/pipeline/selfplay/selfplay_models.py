@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, is_gpu_model
-from ringrift.node.pipeline.models.titles import find_holder, find_reference
+from ringrift.node.pipeline.models.titles import find_holder, find_reference, is_replaced_by_import
 from ringrift.node.state.commands import Command, SetGenerator
 from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models
 from ringrift.node.state.state import ClusterState
@@ -65,6 +65,7 @@ def _choose_for_hardware(
     for_cpus = _find_newest_eligible(state, row, preferred or small)
     if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):
         return for_cpus, None
+    large = [model for model in large if not is_replaced_by_import(state, model)]
     for_gpus = _find_newest_eligible(state, row, list_eligible_models(large, row))
     return (for_cpus, None) if for_gpus is None else (for_gpus, for_cpus)
 

@@ -314,8 +314,9 @@ def test_training_waits_for_an_unreachable_larger_model():
     ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(2), sha(100))))
     state, unreachable = ledger.state, frozenset({"n"})
     assert state.available_models(unreachable) == {sha(100)}
+    settings = replace(PIPELINE, network="scout64")
     assert (
-        training_jobs.plan_training_job(state, state.configs.rows[CONFIG], PIPELINE, unreachable)
+        training_jobs.plan_training_job(state, state.configs.rows[CONFIG], settings, unreachable)
         == []
     )
 

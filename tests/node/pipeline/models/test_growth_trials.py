@@ -115,6 +115,16 @@ def test_only_the_last_model_is_tested_and_at_equal_time():
     assert budgets == {EqualTime(round(32 / cost), 32)}
 
 
+def test_main_track_returns_to_a_smaller_size_that_wins_the_title_back():
+    cluster = Cluster()
+    winner = train_until(cluster, 8)[8].sha256
+    cluster.promote(winner)
+    small = next(it for it in iter_track(cluster.state, CONFIG, "") if it.sha256 != winner)
+    assert get_preset(cluster, cluster.train()[""]) == "scout32"
+    cluster.promote(small.sha256)
+    assert cluster.plan()[""].payload.parent == small.sha256
+
+
 def test_loss_changes_neither_the_main_track_nor_the_next_trial():
     cluster = Cluster(feedback_regression=False)
     train_until(cluster, 8)

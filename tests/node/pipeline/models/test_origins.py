@@ -5,7 +5,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import INHERITED_WEIGHTS
+from ringrift.node.state.formats import INHERITED_WEIGHTS, NEWEST
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import CONFIG, sha
@@ -105,14 +105,69 @@ def test_new_track_waits_for_as_many_games_as_an_imported_champion():
     assert schedule_training(cluster.state, cluster.settings) == []
 
 
-def test_rollback_spares_a_track_that_was_started_from_the_holder():
-    cluster = Cluster()
+def copy_second_champion(state_format=NEWEST):
+    """Return a cluster, its second champion, and the GPU model that started from it."""
+    cluster = Cluster(state_format)
     holder = cluster.train()[""]
     cluster.promote(holder)
     cluster.add_gpu()
-    models = cluster.train()
+    copy = cluster.train()["gpu"]
+    assert cluster.state.models.rows[copy].parent == holder
+    return cluster, holder, copy
+
+
+def test_no_track_plays_or_continues_a_copy_of_a_rolled_back_champion():
+    cluster, holder, _ = copy_second_champion()
     cluster.do(c.RollBack(config=CONFIG, champion=holder, reason="", by="n"))
-    rows = cluster.state.models.rows
-    assert rows[models["gpu"]].parent == rows[models[""]].parent == holder
-    assert rows[models[""]].rolled_back
-    assert not rows[models["gpu"]].rolled_back
+    assert cluster.claim_selfplay("gpu") == cluster.row.champion
+    assert cluster.plan()["gpu"].payload.parent == cluster.row.champion
+
+
+def test_rollback_spares_a_track_that_has_won_a_title_since():
+    cluster, holder, copy = copy_second_champion()
+    first = cluster.state.models.rows[holder].parent
+    cluster.promote(copy)
+    newest = cluster.train()["gpu"]
+    title = {"title": "cpu-champion", "restored": first}
+    cluster.do(c.RollBack(config=CONFIG, champion=holder, reason="", by="n", **title))
+    assert cluster.row.cpu_champion == first
+    assert cluster.plan()["gpu"].payload.parent == newest
+
+
+@pytest.mark.compatibility
+def test_rollback_in_format_18_spares_every_copy():
+    cluster, holder, copy = copy_second_champion(INHERITED_WEIGHTS)
+    cluster.do(c.RollBack(config=CONFIG, champion=holder, reason="", by="n"))
+    assert not cluster.state.models.rows[copy].rolled_back
+
+
+def import_champion(cluster):
+    origin = {"parent": None, "state": None, "source": "builtin", "by": "n"}
+    architecture = cluster.state.models.rows[cluster.row.champion].provenance.architecture
+    cluster.do(
+        c.ImportNetwork(config=CONFIG, model=sha(999), bytes=7, architecture=architecture, **origin)
+    )
+    cluster.do(c.ReportFiles(node="n", has=(sha(999),)))
+    cluster.promote(sha(999))
+    for _ in range(10):  # Training waits for the games of an import.
+        cluster.play(source=sha(999))
+    return sha(999)
+
+
+def test_winning_import_replaces_the_lineage_of_the_gpu_track():
+    cluster, _, _ = copy_second_champion()
+    imported = import_champion(cluster)
+    assert cluster.claim_selfplay("gpu") == imported
+    copy = cluster.train()["gpu"]
+    assert cluster.state.models.rows[copy].parent == imported
+    assert cluster.plan()["gpu"].payload.parent == copy
+
+
+def test_rollback_to_an_import_keeps_a_track_that_started_from_it():
+    cluster = Cluster()
+    import_champion(cluster)
+    cluster.add_gpu()
+    models = cluster.train()
+    cluster.promote(models[""])
+    cluster.do(c.RollBack(config=CONFIG, champion=models[""], reason="", by="n"))
+    assert cluster.plan()["gpu"].payload.parent == models["gpu"]

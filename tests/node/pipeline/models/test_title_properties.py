@@ -19,6 +19,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S
 from ringrift.wire.actions import SetChampion
+from ringrift.wire.events import CandidateReopened
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.pipeline.tracks import Cluster
@@ -137,11 +138,15 @@ class History:
         """Fail a node's check, and let it pass after a restart."""
         node = self.rng.choice(["n", "gpu"])
         member = self.state.members.rows[node]
-        self.do(c.FailCheck(node=node, boot=member.boot, started_at_index=0, error="noise"))
+        failure = c.FailCheck(node=node, boot=member.boot, started_at_index=0, error="noise")
+        events = self.cluster.ledger.apply(failure).events
+        reopened = [event.model for event in events if isinstance(event, CandidateReopened)]
         boot_record = replace(member.boot_record, boot=member.boot + 1)
         self.do(c.JoinMember(node=node, name=node, boot_record=boot_record))
         self.do(c.PassCheck(node=node, boot=member.boot + 1))
-        return [it.sha256 for it in self.state.models.for_config(CONFIG) if it.rolled_back]
+        return reopened + [
+            it.sha256 for it in self.state.models.for_config(CONFIG) if it.rolled_back
+        ]
 
     def lose_file(self):
         """Lose a title holder's file, and wait until the leader gives up on it."""
