@@ -21,6 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.base.arguments import convert_arguments
+from ringrift.train.stats.laplacian import Laplacian
 from ringrift.train.stats.scores import NORMAL_95, Histogram, Score, effective_games
 
 ELO_PER_NAT = 400 / math.log(10)
@@ -131,7 +132,7 @@ class _Covariance:
     of hubs (see `_NewtonSolver`). `player`, `hub` and `weight` list the terms of those sums.
     """
 
-    among_hubs: Vector
+    among_hubs: Laplacian
     own: Vector
     player: NDArray[np.intp]
     hub: NDArray[np.intp]
@@ -143,7 +144,7 @@ class _Covariance:
         hubs, columns = np.unique(self.hub[terms], return_inverse=True)
         weights = np.zeros((len(chosen), len(hubs)))
         np.add.at(weights, (rows, columns), self.weight[terms])
-        shared = weights @ self.among_hubs[np.ix_(hubs, hubs)] @ weights.T
+        shared = weights @ self.among_hubs.select_inverse(hubs) @ weights.T
         return shared + (chosen[:, None] == chosen) * self.own[chosen]
 
 
@@ -374,13 +375,13 @@ class _Information:
         gradient: The gradient of each player.
         own: The diagonal of the information matrix.
         spread: For each link, its share of its leaf's information.
-        among_hubs: The Schur complement, without the anchor's row and column.
+        among_hubs: The Schur complement.
     """
 
     gradient: Vector
     own: Vector
     spread: Vector
-    among_hubs: Vector
+    among_hubs: Laplacian
 
 
 @dataclass(frozen=True, slots=True)
@@ -438,8 +439,7 @@ class _NewtonSolver:
         system = self._eliminate_leaves(strength)
         pull = system.spread * system.gradient[self.link_leaf]
         reduced = system.gradient[self.hubs] + np.bincount(self.link_hub, pull, len(self.hubs))
-        hub_step = np.zeros(len(self.hubs))
-        hub_step[1:] = np.linalg.solve(system.among_hubs, reduced[1:])
+        hub_step = system.among_hubs.solve(reduced)
         following = system.spread * hub_step[self.link_hub]
         step = system.gradient / system.own
         step += self.likelihood.sum_by_player(self.link_leaf, following)
@@ -449,17 +449,18 @@ class _NewtonSolver:
     def compute_errors(self, strength: Vector) -> tuple[Vector, _Covariance]:
         """Return each strength's variance, which is 0 for the anchor, and their covariance."""
         system = self._eliminate_leaves(strength)
-        covariance = np.zeros((len(self.hubs), len(self.hubs)))
-        covariance[1:, 1:] = np.linalg.inv(system.among_hubs)
         one, other = self.link_pairs
-        shared = covariance[self.link_hub[one], self.link_hub[other]]
+        pairs = list(zip(self.link_hub[one].tolist(), self.link_hub[other].tolist(), strict=True))
+        diagonal = [(hub, hub) for hub in range(len(self.hubs))]
+        entries = system.among_hubs.find_inverse_entries(pairs + diagonal)
+        shared = entries[: len(pairs)]
         inherited = system.spread[one] * system.spread[other] * shared
         variance = 1 / system.own + self.likelihood.sum_by_player(self.link_leaf[one], inherited)
-        variance[self.hubs] = np.diag(covariance)
+        variance[self.hubs] = entries[len(pairs) :]
         own = 1 / system.own
         own[self.hubs] = 0.0
         return variance, _Covariance(
-            covariance,
+            system.among_hubs,
             own,
             player=np.concatenate([self.link_leaf, self.hubs]),
             hub=np.concatenate([self.link_hub, self.place[self.hubs]]),
@@ -473,15 +474,15 @@ class _NewtonSolver:
         link_weight = weight[self.is_link]
         spread = link_weight / own[self.link_leaf]
         direct = ~self.is_link
-        a = self.place[games.a[direct]]
-        b = self.place[games.b[direct]]
         one, other = self.link_pairs
-        matrix = np.diag(own[self.hubs])
-        np.subtract.at(matrix, (a, b), weight[direct])
-        np.subtract.at(matrix, (b, a), weight[direct])
-        through_leaves = link_weight[one] * spread[other]
-        np.subtract.at(matrix, (self.link_hub[one], self.link_hub[other]), through_leaves)
-        return _Information(gradient, own, spread, matrix[1:, 1:])
+        is_edge = self.link_hub[one] < self.link_hub[other]
+        one = one[is_edge]
+        other = other[is_edge]
+        a = np.concatenate([self.place[games.a[direct]], self.link_hub[one]])
+        b = np.concatenate([self.place[games.b[direct]], self.link_hub[other]])
+        weights = np.concatenate([weight[direct], link_weight[one] * spread[other]])
+        edges = zip(a.tolist(), b.tolist(), weights.tolist(), strict=True)
+        return _Information(gradient, own, spread, Laplacian(len(self.hubs), edges))
 
 
 def _pair_equal_values(values: NDArray[np.intp]) -> NDArray[np.intp]:

@@ -458,13 +458,12 @@ def _summarize_match(file: str, line: int, match: RawMatch) -> MatchSummary:
 
 def _compare_pairs(matches: Sequence[Match]) -> Iterator[HeadToHeadSummary]:
     """Yield one comparison per pair, with the lone player of their first match as `a`."""
-    seen: set[frozenset[str]] = set()
+    by_pair: dict[frozenset[str], list[Match]] = {}
     for match in matches:
-        pair = frozenset((match.a, match.b))
-        if pair in seen:
-            continue
-        seen.add(pair)
-        found = head_to_head_difference(matches, match.a, match.b)
+        by_pair.setdefault(frozenset((match.a, match.b)), []).append(match)
+    for played in by_pair.values():
+        match = played[0]
+        found = head_to_head_difference(played, match.a, match.b)
         if found is not None:
             yield HeadToHeadSummary(
                 match.a,

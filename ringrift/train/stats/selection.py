@@ -99,7 +99,8 @@ def estimate_jointly(
     played = _drop_saturated_matches(played, anchor, known.keys())
     tests = _shrink_tests([match for match in played if match.early])
     fixed = [match for match in played if not match.early]
-    if known:
+    # This must not wait for a match against the ladder, or that match would move unrelated models.
+    if ladder:
         fixed = [_discount_win(match) if match.b == anchor else match for match in fixed]
     usable = list(_bound_one_sided_matches([*tests, *fixed], anchor, known))
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from ringrift.train.stats.promotion import expected_win_rate
-from ringrift.train.stats.rating import Match, fit_ratings
+from ringrift.train.stats.rating import Match, Rating, fit_ratings
 from ringrift.train.stats.selection import estimate_ratings, scale_lead
 
 ANCHOR = "heuristic-2"
@@ -92,3 +92,13 @@ def test_scaled_lead_is_that_multiple_in_elo(opponents: int):
         return Match("a", "b", opponents, 100 * expected_win_rate(elo, opponents + 1), 100)
 
     assert scale_lead(build(100), 0.8).wins_a == pytest.approx(build(80).wins_a)
+
+
+def test_model_that_has_met_only_an_anchor_moves_no_other():
+    ladder = {"anchor": Rating(1500.0, 30.0, 400)}
+    run = [Match("first", "heuristic", 1, 34, 40), Match("second", "first", 1, 26, 40, early=True)]
+    before = estimate_ratings(run, "heuristic", ladder=ladder)
+    after = estimate_ratings([*run, Match("new", "anchor", 1, 25, 40)], "heuristic", ladder=ladder)
+    for name in ("first", "second"):
+        assert after[name].elo == pytest.approx(before[name].elo)
+        assert after[name].standard_error == pytest.approx(before[name].standard_error)
