@@ -116,7 +116,7 @@ def await_status(data: Path, goal: str, is_reached: Callable[[StatusView], bool]
 
 
 def is_playing(status: StatusView) -> bool:
-    return status.problems == () and any(it.current_games_per_s for it in status.configs)
+    return status.problems == () and any(it.games_per_s for it in status.configs)
 
 
 def start_cluster(directory: Path, stack: ExitStack) -> dict[str, subprocess.Popen[bytes]]:

@@ -46,7 +46,7 @@ def get_current_gain(config: ConfigView) -> GainView | None:
 
 def describe_doubling(status: StatusView, config: ConfigView) -> str:
     """Estimate the time and price of doubling the games, or return "" if the speed is unknown."""
-    speed = config.games_per_s or config.current_games_per_s
+    speed = config.games_per_s
     if not speed or not config.games or config.learning == "not_training":
         return ""
     seconds = config.games / speed

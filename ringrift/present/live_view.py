@@ -105,8 +105,8 @@ def format_status_line(status: StatusView) -> str:
         if config.waits_for or (config.games == 0 and not config.is_scheduled):
             continue
         summary = f"{config.name}: {plural(config.games, 'game')}"
-        if config.current_games_per_s is not None:
-            summary += f" at {text.rate(config.current_games_per_s)}"
+        if config.games_per_s is not None:
+            summary += f" at {text.rate(config.games_per_s)}"
         summary += f", generation {config.generation}"
         summary += f", {text.count(config.games_since_training)} games since it was trained"
         if config.champion is not None:

@@ -85,8 +85,8 @@ def format_model(
     if model.architecture is not None:
         fields.append(("Architecture", text.architecture(model.architecture)))
     if model.training is not None:
-        fields.append(("Policy loss", format_policy_loss(model.training)))
-        fields.append(("Value loss", format_value_loss(model.training, model.config)))
+        fields.append(("Validation policy loss", format_policy_loss(model.training)))
+        fields.append(("Validation value loss", format_value_loss(model.training, model.config)))
     if model.verdict is not None:
         parts = (model.verdict.decision, model.verdict.reason)
         fields.append(("Verdict", ": ".join(filter(None, parts))))

@@ -37,7 +37,7 @@ class Losses(Protocol):
 
 def format_losses(job: Losses) -> str:
     """Format a job's policy and value losses and, if they are known, its validation losses."""
-    losses = f"policy loss {job.policy_loss:.3f}, value loss {job.value_loss:.3f}"
+    losses = f"training policy loss {job.policy_loss:.3f}, value loss {job.value_loss:.3f}"
     if job.holdout_policy_loss is None or job.holdout_value_loss is None:
         return losses
     return f"{losses}, validation {job.holdout_policy_loss:.3f} and {job.holdout_value_loss:.3f}"

@@ -95,16 +95,6 @@ def format_raft_role(status: StatusView, member: NodeView | MemberView) -> str:
     return "leader" if member.id == status.leader_id else "voter" if member.votes else ""
 
 
-def get_games_per_s(status: StatusView) -> float | None:
-    """Return the cluster's self-play speed, or None if it is unknown."""
-    if status.games_per_s is not None:
-        return status.games_per_s
-    # An older node, or one without a leader, has only the registered rates that its rows show.
-    unmeasured = (config for config in status.configs if config.live_games_per_s is None)
-    rates = [config.games_per_s for config in unmeasured if config.games_per_s is not None]
-    return sum(rates) if rates else None
-
-
 def describe_join_request(request: JoinRequestView) -> str:
     """Name a joining machine, and state which end must still confirm its code."""
     machine = f"{request.name} ({request.address})"

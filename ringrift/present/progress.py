@@ -13,6 +13,9 @@ from ringrift.wire.job import COMPILING
 from ringrift.wire.views import ConfigView, GainView, MeasuredGainView, StatusView
 
 BUILTIN: Final = "built-in"
+NO_GAIN_SHOWN: Final = "no gain shown yet"
+STALE_FRACTION: Final = 0.25
+"""A gain shows its age once the games have grown by this much. A rating is due at a tenth."""
 NOTHING_TO_DO: Final = "nothing"
 _STAGE_ORDER: Final = ("test", "training", "queued", "selfplay")
 """From the nearest to a verdict to the furthest."""
@@ -56,20 +59,29 @@ def describe_gain(configs: Sequence[ConfigView]) -> str:
     }
     start = starts.pop() if len(starts) == 1 else "the start"
     games = sum(latest.games for _, latest in measured)
-    count = text.count(games) if games < 1_000_000 else text.abbreviate(games)
-    summary = f"{format_gain(gain)} Elo over {start} after {count} games"
+    summary = f"{format_gain(gain)} Elo over {start} after {_format_games(games)}"
+    if (since := sum(config.games for config, _ in measured) - games) > STALE_FRACTION * games:
+        summary += f", {_format_games(since)} ago"
+    if not gain.is_significant:
+        summary = f"{NO_GAIN_SHOWN}: {summary}"
     if len(configs) == 1:
         return summary
     part = "" if len(measured) == len(configs) else f" of {len(configs)}"
     return f"{summary} (mean of {len(measured)}{part})"
 
 
+def _format_games(games: int) -> str:
+    return plural(games, "game") if games < 1_000_000 else f"{text.abbreviate(games)} games"
+
+
 def format_learning_cell(config: ConfigView) -> str:
-    """Format a configuration's newest gain, and its trend if that is conclusive."""
+    """Format a configuration's newest gain and its trend, each if it is conclusive."""
     latest = get_latest_gain(config)
-    parts = [] if latest is None else [format_gain(latest.gain)]
+    parts = [format_gain(latest.gain)] if latest and latest.gain.is_significant else []
     if config.is_scheduled and config.learning not in (None, "too_little_data"):
         parts.append(format_learning(config))
+    if latest is not None and not parts:
+        return NO_GAIN_SHOWN
     return " ".join(parts) or ("not measured yet" if has_report([config]) else text.UNKNOWN)
 
 
@@ -113,10 +125,16 @@ def format_next_step(config: ConfigView) -> str:
     if step.stage == "test":
         if any(test.state == "no_evaluator" for test in config.candidates):
             return "test needs evaluators"
-        return f"verdict within {plural(step.games, 'game')}" if step.games else "testing a model"
+        return (
+            f"verdict within {plural(step.games, 'test game')}" if step.games else "testing a model"
+        )
     if step.eta_s is not None:
         return f"training in about {text.about(max(step.eta_s, 60))}"
-    return f"training in {plural(step.games, 'game')}" if step.games else "first self-play games"
+    return (
+        f"training in {plural(step.games, 'self-play game')}"
+        if step.games
+        else "first self-play games"
+    )
 
 
 def describe_next_step(status: StatusView) -> str:

@@ -195,7 +195,7 @@ def _format_configs(status: StatusView, width: int | None) -> Block:
                 config.name,
                 progress.format_learning_cell(config),
                 progress.format_served(config),
-                text.hourly(config.current_games_per_s),
+                text.hourly(config.games_per_s),
                 progress.format_next_step(config),
             )
             for config in configs

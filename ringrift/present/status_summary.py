@@ -14,7 +14,6 @@ from ringrift.present.nodes import (
     count_up,
     describe_join_request,
     format_conditions,
-    get_games_per_s,
     is_up,
     list_conditions,
 )
@@ -39,7 +38,7 @@ def format_summary(status: StatusView) -> str:
     if status.health is not None and status.health.score is not None:
         parts.append(f"health {text.health(status.health)}")
     parts.append(f"{count_up(status)}/{len(status.nodes)} nodes")
-    parts.append(f"{text.hourly(get_games_per_s(status))} games/h")
+    parts.append(f"{text.hourly(status.games_per_s)} games/h")
     return " · ".join(parts)
 
 

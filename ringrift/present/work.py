@@ -42,7 +42,7 @@ def format_progress(progress: ProgressView) -> str:
     policy = progress.figures.get("policy_loss")
     value = progress.figures.get("value_loss")
     if policy is not None and value is not None:
-        parts.append(f"loss {text.losses(policy, value)}")
+        parts.append(f"training loss {text.losses(policy, value)}")
     return " · ".join(parts)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.present import text
-from ringrift.present.nodes import count_up, get_games_per_s
+from ringrift.present.nodes import count_up
 from ringrift.present.problems import summarize_health
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -74,7 +74,7 @@ def _draw_summary(data: ClusterData, width: int) -> Line:
         (bad if is_degraded else strong)(f"{count_up(status)}"), f"/{len(status.nodes)} nodes"
     )
     voters = [format_voter_symbol(data, voter) for voter in status.voters]
-    speed = join(strong(text.hourly(get_games_per_s(status))), " games/h")
+    speed = join(strong(text.hourly(status.games_per_s)), " games/h")
     clock = text.time_of_day(status.at)
     via = warn(f"via {data.get_name(status.node_id)} ") if data.failed_over else ""
     layouts: list[tuple[list[Content], Line]] = [

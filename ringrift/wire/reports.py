@@ -51,7 +51,6 @@ T = TypeVar("T")
 _Short = msgspec.Meta(max_length=MAX_FAULTS)
 _Long = msgspec.Meta(max_length=MAX_DETAIL_ROWS)
 _PROBLEM_CODE = re.compile(r"[a-z][a-z0-9_]{0,47}")
-_Rate = Annotated[float, msgspec.Meta(ge=0)]
 
 
 class JobReport(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -118,7 +117,6 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         boot: The node's boot number.
         at_ms: The node's wall-clock time.
         jobs: The progress of its jobs, with self-play last.
-        selfplay_rates: The games per second of one self-play job, by game configuration.
         gates: The restrictions on each kind of work that has any. Keys such as
             `training:hex8_2p` hold the circuit breakers of single configurations.
         backup: Its latest backup, or None if backups are not configured.
@@ -132,9 +130,6 @@ class NodeReport(View, frozen=True, omit_defaults=True):
     at_ms: int
     slots_busy: int | None = None
     jobs: Annotated[tuple[JobReport, ...], msgspec.Meta(max_length=MAX_JOBS)] = ()
-    selfplay_rates: Annotated[dict[str, _Rate], _Long] = msgspec.field(
-        default_factory=dict[str, float]
-    )
     gates: Annotated[dict[str, ClaimGate], _Long] = msgspec.field(
         default_factory=dict[str, ClaimGate]
     )

@@ -57,7 +57,6 @@ class SampledSimulation(HardwareSimulation):
                     boot=1,
                     at_ms=0,
                     slots_busy=rng.randrange(3),
-                    selfplay_rates={name: rng.random() for name in state.configs.rows},
                 )
             )
             for node in self.cluster.nodes

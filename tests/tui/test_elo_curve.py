@@ -200,6 +200,20 @@ def test_rollback_does_not_erase_a_promotion():
     assert next(point for point in build_curve(view) if point.sha256 == champion).promoted
 
 
+def test_small_gain_is_charted_inside_its_band():
+    line = [BandPoint(0, 0, 0, 0), BandPoint(1, -38, 15, 68)]
+    rows = draw_band_chart([(line, "")], [], {}, str, (66, 21))[:-1]
+    ticks = [int(label) for row in rows if (label := to_plain(row)[:6].strip())]
+    assert min(ticks) <= -25 and max(ticks) >= 50
+
+
+@pytest.mark.extended
+def test_chart_shows_the_gain_over_the_starting_model():
+    screen = PureDashboard(RatedCluster(simulate(150), 0), "models", (120, 40))
+    assert f"ELO GAIN {CONFIG}" in screen.text
+    assert re.search(r"^ +0 ", screen.text, re.MULTILINE)
+
+
 def test_wide_band_and_distant_level_leave_the_chart_to_the_curve():
     line = [BandPoint(0, 650, 800, 950), BandPoint(1, 700, 1130, 1560)]
     marks = [(point, ("★", "")) for point in line]

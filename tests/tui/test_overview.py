@@ -61,13 +61,43 @@ def test_gain_is_the_mean_of_the_measured_configurations(size, builtin, start):
     first, second, *others = SyntheticCluster(generations=2).status().configs
 
     def measure(config, elo, games):
+        config = replace(config, games=games)
         latest = MeasuredGainView(GainView(elo, 13), 2, games, "a", 1)
         return replace(config, trend=TrendView(builtin_model=builtin, latest=latest))
 
+    others = [replace(config, games=1_000) for config in others]
     configs = (measure(first, 60, 40_000), measure(second, 24, 21_000), *others)
     for shown in read_both(size, configs=configs):
         assert f"+42 ±18 Elo over {start} after 61,000 games" in shown and "2 of 12" in shown
         assert re.search(rf"{first.name} +\+60 ±25", shown)
+
+
+def show_gain(elo: float, games: int) -> list[str]:
+    """Return both views of a gain of `elo` ±53 that was measured after 125 games."""
+    config = SyntheticCluster(generations=2).status().configs[0]
+    latest = MeasuredGainView(GainView(elo, 27), 2, 125, "a", 1)
+    trend = TrendView(builtin_model="a", latest=latest)
+    return read_both(SIZES[1], configs=(replace(config, games=games, trend=trend, learning=None),))
+
+
+def test_gain_within_its_margin_is_not_shown_as_progress():
+    for shown in show_gain(15, 125):
+        assert "no gain shown yet: +15 ±53 Elo" in shown
+        assert re.search(r"_\dp +no gain shown yet", shown)
+    assert show_gain(15, 125)[0].count("\n LEARNING ") == 1  # No digits precede it.
+    assert "no gain shown" not in "".join(show_gain(92, 125))
+
+
+def test_stale_gain_shows_its_age():
+    assert all("after 125 games, 788 games ago" in shown for shown in show_gain(92, 913))
+    assert not any("games ago" in shown for shown in show_gain(92, 140))
+
+
+def test_active_configurations_come_first():
+    ledger = Ledger.bootstrap()
+    ledger.do(c.SetConfigMode(config="square8_4p", mode="active", by="n"))
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    assert [config.name for config in make_status(ledger).configs] == ["square8_4p", CONFIG]
 
 
 def test_gain_that_an_older_node_does_not_report_is_unknown():
@@ -83,9 +113,9 @@ def test_next_step_follows_the_pipeline():
 
     assert read_next_step() == "first self-play games"
     candidate = ledger.publish(2)
-    assert read_next_step() == "verdict within 1,000 games"
+    assert read_next_step() == "verdict within 320 test games"
     ledger.record(candidate, "a" * 64, 5, 10, 5)
-    assert read_next_step() == "verdict within 960 games"
+    assert read_next_step() == "verdict within 280 test games"
     delayed = dataclasses.replace(make_observation(), over_budget=frozenset([candidate]))
     assert "waits for budget" in describe_next_step(make_status(ledger, delayed))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
@@ -108,7 +138,7 @@ def test_training_has_a_time_only_while_every_configuration_can_play():
     assert describe() == "training in about 3 min"
     for name in CONFIGS:
         ledger.do(c.SetConfigMode(config=name, mode="active", by="n"))
-    assert describe() == "training in 96 games"
+    assert describe() == "training in 96 self-play games"
 
 
 @pytest.mark.parametrize("size", SIZES)

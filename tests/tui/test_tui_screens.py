@@ -184,7 +184,7 @@ def test_drained_cluster_does_not_show_zero_replicas():
 
 def test_work_shows_remote_progress_and_wait_reasons(cluster):
     screen = PureDashboard(cluster, "work")
-    assert "of 256 samples · 2.20/s · loss 1.74 / 0.36" in screen.find_line("#2 ")
+    assert "of 256 samples · 2.20/s · training loss 1.74 / 0.36" in screen.find_line("#2 ")
     assert "no node has a GPU" in screen.find_line("#41 ")
     screen.filter("#41")
     screen.press("\r")

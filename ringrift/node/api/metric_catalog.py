@@ -94,7 +94,9 @@ CLUSTER_METRICS = {
         "config",
         "seat",
     ),
-    "ringrift_selfplay_games_per_second": _gauge("Current self-play speed of the cluster"),
+    "ringrift_selfplay_games_per_second": _gauge(
+        "Self-play games stored per second, over ten minutes"
+    ),
     "ringrift_term": _gauge("Current Raft term"),
     "ringrift_training_loss": _gauge(
         "Policy and value loss of the running training job", "config", "head"
@@ -127,7 +129,7 @@ NODE_METRICS = {
     "ringrift_node_gpu_usage_ratio": _gauge("Utilization of each GPU, from 0 to 1", "node", "gpu"),
     "ringrift_node_memory_usage_ratio": _gauge("Memory usage, from 0 to 1", "node"),
     "ringrift_node_selfplay_games_per_second": _gauge(
-        "Combined speed of the node's running self-play jobs", "node"
+        "The node's games stored per second, over ten minutes", "node"
     ),
     "ringrift_node_slots": _gauge("Compute slots", "node"),
     "ringrift_node_slots_busy": _gauge("Compute slots in use", "node"),

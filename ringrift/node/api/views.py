@@ -270,6 +270,7 @@ def build_status_view(
         )
         for row in state.configs.rows.values()
     )
+    active_first = sorted(configs, key=lambda config: (config.removed, not config.is_scheduled))
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -292,7 +293,7 @@ def build_status_view(
         loops=observed.loops,
         members=_build_member_views(state, observed, fleet),
         nodes=nodes,
-        configs=tuple(add_learning_verdict(it, models, problems) for it in configs),
+        configs=tuple(add_learning_verdict(it, models, problems) for it in active_first),
         work_counts={name: state.work.count(name) for name in WORK_STATES},
         work=tuple(
             build_work_view(item, observed, waiting) for item in select_work_items(state, running)
@@ -562,7 +563,7 @@ def _build_config_view(
     ratings: dict[str, RatingView],
     observed: Observation,
     stages: Mapping[str, tuple[StageAgeView, ...]],
-    live_games_per_s: float | None,
+    games_per_s: float | None,
     waits_for: str | None,
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
@@ -576,8 +577,8 @@ def _build_config_view(
         games=totals.games,
         shards=totals.shards,
         full_rows=totals.full_rows,
-        games_per_s=observed.history.games_per_s(row.name),
-        live_games_per_s=live_games_per_s,
+        games_per_s=games_per_s,
+        live_games_per_s=games_per_s,
         generation=row.generation,
         generator=row.generator,
         champion=row.champion,

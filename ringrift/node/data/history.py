@@ -6,7 +6,6 @@ background loop, are stored without an index.
 """
 
 import sqlite3
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -82,8 +81,6 @@ _ROUTINE_EVENTS = ", ".join(
 )
 """Events that every work item produces. They are the vast majority and have no long-term value."""
 PROMOTED = str(ModelPromoted.__struct_config__.tag)
-RATE_WINDOW_MS = 300_000
-MIN_RATE_SPAN_MS = 30_000
 """The shortest span over which a rate is reported.
 
 Jobs that start together also submit together, so a shorter span would overstate the rate.
@@ -391,30 +388,11 @@ class Recorder:
     promoted: Mapping[str, tuple[int, ...]] = field(default_factory=dict[str, tuple[int, ...]])
     last_nodes: dict[int, str] = field(default_factory=dict[int, str])
     _publish_lock: trio.Lock = field(default_factory=trio.Lock)
-    _games: dict[str, deque[tuple[int, int]]] = field(
-        default_factory=dict[str, deque[tuple[int, int]]]
-    )
     _last_at_ms: dict[tuple[str, str | None], int] = field(
         default_factory=dict[tuple[str, str | None], int]
     )
     _replay_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     _published: int = 0
-
-    def games_per_s(self, config: str) -> float | None:
-        """Return the games per second over the last five minutes.
-
-        The first shard only starts the measurement, because its games began earlier. The result is
-        None until there are two shards and the first is 30 seconds old.
-        """
-        shards = self._games.get(config, deque())
-        now_ms = self.clock.wall_ms()
-        while shards and shards[0][0] < now_ms - RATE_WINDOW_MS:
-            shards.popleft()
-        if len(shards) < 2:
-            return None
-        elapsed_ms = now_ms - shards[0][0]
-        games = sum(games for _, games in shards) - shards[0][1]
-        return 1000 * games / elapsed_ms if elapsed_ms >= MIN_RATE_SPAN_MS else None
 
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         """Return when an event last occurred for `config` (default: any), or None if never."""
@@ -446,11 +424,6 @@ class Recorder:
         """Reload the cached statistics, then follow the Raft log from the last recorded entry."""
         # Do this first, so that corruption found by the queries below causes exactly one restart.
         index = await self.execute(self.history.begin_replay)
-        since_ms = self.clock.wall_ms() - RATE_WINDOW_MS
-        recorded = await self.execute(lambda: self.history.list_games_since(since_ms))
-        self._games.clear()  # If this loop restarted, `recorded` already includes these games.
-        for config, at_ms, games in recorded:
-            self._count_games(config, at_ms, games)
         self._last_at_ms |= await self.execute(self.history.last_at_ms)
         self.last_nodes = await self.execute(self.history.list_last_nodes)
         self.promoted = {}
@@ -499,9 +472,7 @@ class Recorder:
 
     def _update_statistics(self, applied: Applied) -> None:
         for event in applied.events:
-            if isinstance(event, ShardRegistered):
-                self._count_games(event.config, applied.at_ms, event.games)
-            elif isinstance(event, WorkClaimed):
+            if isinstance(event, WorkClaimed):
                 self.last_nodes[event.item] = event.node
                 if len(self.last_nodes) > MAX_ITEMS_V15:
                     del self.last_nodes[next(iter(self.last_nodes))]
@@ -516,9 +487,6 @@ class Recorder:
                     record = partial(self.history.record_local, event, at_ms)
                     self.recorded.publish(await self.execute(record))
                 reporter.report({"events": self.local.published, "dropped": self.local.dropped})
-
-    def _count_games(self, config: str, at_ms: int, games: int) -> None:
-        self._games.setdefault(config, deque(maxlen=10_000)).append((at_ms, games))
 
     def _count_promotion(self, model: str, at_ms: int) -> None:
         # Copy on write, so that readers can detect changes by comparing with their old mapping.

@@ -29,8 +29,6 @@ from ringrift.wire.views.configs import GameStatsView
 class HistorySource(Protocol):
     """The event history that health reports need."""
 
-    def games_per_s(self, config: str) -> float | None: ...
-
     def last_at_ms(self, event: str, config: str | None = None) -> int | None: ...
 
 

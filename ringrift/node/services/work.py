@@ -151,8 +151,7 @@ class WorkService(Service):
         return dataclasses.replace(observed, progress=self.worker.progress())
 
     def add_to_report(self, report: NodeReport) -> NodeReport:
-        rates = self.worker.measure_selfplay_rates()
-        return replace(report, slots_busy=self.worker.slots.busy, selfplay_rates=rates)
+        return replace(report, slots_busy=self.worker.slots.busy)
 
     def add_to_gossip(self, soft: SoftState) -> SoftState:
         features = self._node.state().shared_features

@@ -12,7 +12,6 @@ import trio
 from msgspec import UNSET
 
 from ringrift.node.health.resilience import MemoryEmergency
-from ringrift.node.health.throughput import SelfplayRates
 from ringrift.node.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
@@ -41,7 +40,6 @@ from ringrift.node.worker.workspace import (
     fetch_without_peers,
 )
 from ringrift.wire.events import AnyEvent, JobShed
-from ringrift.wire.job import GAMES_UNIT
 from ringrift.wire.problems.kinds import JOB_STALLED
 from ringrift.wire.reports import ClaimGate, shorten
 from ringrift.wire.views import CircuitState, MetricValue, ProgressView
@@ -126,7 +124,6 @@ class Worker:
         self._attempts: dict[ClaimKey, Attempt] = {}
         self._counts: Counter[str] = Counter()
         self._rejections: dict[str, int] = {}
-        self._selfplay_rates = SelfplayRates()
         self._next_claim_at = 0.0
         self._waiting_since: float | None = None
         self._close_reason: str | None = None
@@ -151,17 +148,6 @@ class Worker:
             if (progress := attempt.progress) is not None
             and (preemptible or not attempt.handler.preemptible)
         }
-
-    def measure_selfplay_rates(self) -> dict[str, float]:
-        """Return the games per second of one self-play job, by game configuration."""
-        running = [
-            (attempt.item.config, progress.rate)
-            for attempt in self._attempts.values()
-            if (progress := attempt.progress) is not None
-            and progress.unit == GAMES_UNIT
-            and attempt.item.kind == "selfplay"
-        ]
-        return self._selfplay_rates.update(running, self._clock.now())
 
     def describe_gates(self) -> dict[str, ClaimGate]:
         """Return the local restrictions on claims, by kind of work or by circuit breaker name."""

@@ -5,7 +5,7 @@ anchor, moves the whole curve without changing its shape.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -30,6 +30,8 @@ _SURPRISE: Final = 3.0
 """Standard errors beyond which a jump or a slope is believed, although several were tried."""
 _DROP_SURPRISE: Final = 2.5
 """The same for a drop, because hiding one costs more than showing a false one."""
+
+_Table = tuple[Vector, Vector, Vector]
 
 
 class Checkpoint(NamedTuple):
@@ -56,26 +58,35 @@ class Slope(NamedTuple):
 
 def smooth_ratings(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimate]:
     """Estimate each model's strength from its rating and its neighbors', in order of games."""
+    return _smooth_in_blocks(points, lambda block: _tabulate(fit, block))
+
+
+def smooth_leads(fit: RatingFit, points: Sequence[Checkpoint], reference: str) -> list[Estimate]:
+    """Estimate each model's lead over `reference`.
+
+    Subtracting two smoothed ratings would overstate the error, because their shared error cancels.
+    """
+    reference_elo = fit.ratings[reference].elo
+    assert reference_elo is not None
+
+    def tabulate_leads(block: Sequence[Checkpoint]) -> _Table:
+        doublings, elos, noise = _tabulate(fit, block)
+        shared = fit.compute_covariance([reference, *(it.name for it in block)])[0]
+        return doublings, elos - reference_elo, noise - shared[1:, None] - shared[1:] + shared[0]
+
+    return _smooth_in_blocks(points, tabulate_leads)
+
+
+def _smooth_in_blocks(
+    points: Sequence[Checkpoint], tabulate: Callable[[Sequence[Checkpoint]], _Table]
+) -> list[Estimate]:
     step = MAX_POINTS - 2 * _OVERLAP
     smoothed: list[Estimate] = []
     for start in range(0, len(points), step):
         first = max(0, start - _OVERLAP)
-        block = _smooth_block(*_tabulate(fit, points[first : start + step + _OVERLAP]))
+        block = _smooth_block(*tabulate(points[first : start + step + _OVERLAP]))
         smoothed += block[start - first :][:step]
     return smoothed
-
-
-def smooth_leads(fit: RatingFit, points: Sequence[Checkpoint], reference: str) -> list[Estimate]:
-    """Estimate each model's lead over `reference`. Pass at most `MAX_POINTS` points.
-
-    Subtracting two smoothed ratings would overstate the error, because their shared error cancels.
-    """
-    doublings, elos, noise = _tabulate(fit, points)
-    shared = fit.compute_covariance([reference, *(it.name for it in points)])[0]
-    gap_noise = noise - shared[1:, None] - shared[1:] + shared[0]
-    reference_elo = fit.ratings[reference].elo
-    assert reference_elo is not None
-    return _smooth_block(doublings, elos - reference_elo, gap_noise)
 
 
 def measure_slope(fit: RatingFit, points: Sequence[Checkpoint]) -> Slope | None:
@@ -93,7 +104,7 @@ def measure_slope(fit: RatingFit, points: Sequence[Checkpoint]) -> Slope | None:
     return slope
 
 
-def _tabulate(fit: RatingFit, points: Sequence[Checkpoint]) -> tuple[Vector, Vector, Vector]:
+def _tabulate(fit: RatingFit, points: Sequence[Checkpoint]) -> _Table:
     """Return the doublings since the first point, the ratings and their covariance."""
     doublings = np.log2([it.games / points[0].games for it in points])
     elos = np.array([fit.ratings[it.name].elo for it in points], dtype=np.float64)

@@ -21,6 +21,8 @@ _LEVEL: Final = "╌"
 BAND_STYLE: Final = theme.AGE_RAMP[1]
 MAX_BAND_PADDING: Final = 0.25
 """The most that the band extends the axis on each side, as a fraction of the lines' range."""
+MIN_BAND_ROOM: Final = 120.0
+"""The band may always extend it this far, or a small gain would fill the chart without its band."""
 MIN_RANGE: Final = 100.0
 """The range that a flat line is given, so that its noise does not look like a trend."""
 
@@ -43,7 +45,8 @@ def draw_band_chart(
 ) -> list[Line]:
     """Draw a chart with both axes. Later lines, marks and levels cover earlier ones.
 
-    The lines set the scale. A band is drawn as two dotted edges, which may leave the chart.
+    The lines set the scale. A band is drawn as two dotted edges, and a very wide one leaves the
+    chart.
 
     Args:
         lines: At least one list of points in ascending order of x, each with its style.
@@ -109,8 +112,9 @@ def _choose_range(points: Sequence[BandPoint], levels: Iterable[float]) -> tuple
     high = max(point.y for point in points)
     span = max(high - low, MIN_RANGE)
     nearby = [y for y in levels if low - span <= y <= high + span]
-    bottom = max(min(point.low for point in points), low - MAX_BAND_PADDING * span)
-    top = min(max(point.high for point in points), high + MAX_BAND_PADDING * span)
+    room = max(MAX_BAND_PADDING * span, MIN_BAND_ROOM)
+    bottom = max(min(point.low for point in points), low - room)
+    top = min(max(point.high for point in points), high + room)
     return min([bottom, *nearby]), max([top, *nearby])
 
 

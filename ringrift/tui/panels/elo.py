@@ -15,7 +15,7 @@ from ringrift.tui.page import Frame, PageKey
 from ringrift.tui.panels.configs import format_learning, get_gain_style
 from ringrift.tui.panels.series import DAY_S, HOUR_S
 from ringrift.tui.state import ClusterData
-from ringrift.wire.views import ModelView
+from ringrift.wire.views import GainView, ModelView
 from ringrift.wire.views.curves import CurvePoint, build_curve
 
 MIN_CHART_SIZE: Final = (20, 5)
@@ -42,10 +42,11 @@ AXIS_KEY: Final = PageKey(("x",), "x", "axis", _select_next_axis)
 def draw_elo_panel(
     frame: Frame, config: str, width: int, height: int, selected: ModelView | None = None
 ) -> list[Line]:
-    """Chart each track's smoothed ratings with their 95% band, and mark the promotions."""
+    """Chart each track's gain over the starting model with a 95% band, and mark the promotions."""
     models = frame.data.models
     curve = build_curve(models.view, config)
-    title = f"ELO {config}"
+    base = _find_base_elo(models, curve)
+    title = f"ELO {config}" if base is None else f"ELO GAIN {config}"
     if not curve:
         return panel(title, [dim("Ratings appear after the first evaluation.")], width)
     if width < MIN_CHART_SIZE[0] or height < MIN_CHART_SIZE[1]:
@@ -57,7 +58,7 @@ def draw_elo_panel(
     axis = AXES[frame.state.axis]
     label, positions = _place_points(curve, axis)
     placed = {
-        point: BandPoint(x, point.low, point.elo, point.high)
+        point: _place_rating(x, point, None if base is None else models.by_hash[point.sha256].gain)
         for point, x in zip(curve, positions, strict=True)
         if x is not None
     }
@@ -71,11 +72,27 @@ def draw_elo_panel(
     chart = draw_band_chart(
         [(line, _TRACK_STYLES.get(track, theme.MUTED)) for (track, _), line in lines.items()],
         _list_marks(models, placed, selected, width // COLUMNS_PER_MARK),
-        _list_levels(models, config, curve),
+        {level: elo - (base or 0) for level, elo in _list_levels(models, config, curve).items()},
         lambda x: _format_tick(x, axis),
         (width - 1, height - len(head) - 1),
     )
     return [*head, *chart, draw_axis_title(label, width - 1)]
+
+
+def _find_base_elo(models: ModelIndex, curve: Sequence[CurvePoint]) -> float | None:
+    """Return the starting model's rating, or None to chart ratings because no gain is known."""
+    trend = models.view.trends.get(curve[0].config) if curve else None
+    if trend is None or trend.latest is None:
+        return None
+    if any(models.by_hash[point.sha256].gain is None for point in curve):
+        return None  # The node runs an older release.
+    return next((point.raw_elo for point in curve if point.sha256 == trend.latest.start), None)
+
+
+def _place_rating(x: float, point: CurvePoint, gain: GainView | None) -> BandPoint:
+    if gain is None:
+        return BandPoint(x, point.low, point.elo, point.high)
+    return BandPoint(x, gain.elo - gain.margin, gain.elo, gain.elo + gain.margin)
 
 
 def _draw_verdict(data: ClusterData, name: str, width: int) -> list[Line]:

@@ -28,4 +28,6 @@ def _format_seat_wins(stats: GameStatsView) -> Line:
         join(format_seat(seat), " ", strong(f"{share:.0%}"))
         for seat, share in enumerate(stats.seat_shares)
     )
-    return separate(seats, " ") or join(dim(text.UNKNOWN))
+    if not stats.seat_shares:
+        return join(dim(text.UNKNOWN))
+    return join(separate(seats, " "), dim(f" of {sum(stats.seat_wins):,} standard starts"))

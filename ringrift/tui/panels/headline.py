@@ -37,7 +37,9 @@ def draw_headline(frame: Frame) -> list[Line]:
         return [join(" ", line) for line in _draw_report(data, frame.width - 1, is_brief=True)]
     left, right = split_width(frame.width, 0.7, 0.3)
     gain = progress.average_gain(list_trained_configs(data.status))
-    digits = [] if gain is None else draw_digits(f"{round(gain.elo):+}", get_gain_style(gain))
+    digits: list[Line] = []
+    if gain is not None and gain.is_significant:
+        digits = draw_digits(f"{round(gain.elo):+}", get_gain_style(gain))
     indent = measure(digits[0]) + 3 if digits else 0
     report = _draw_report(data, left - indent - 1, is_brief=False)
     body = [

@@ -166,12 +166,13 @@ def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
             [
                 dim("loss"),
                 join(
+                    dim("training "),
                     text.losses(stats.policy_loss, stats.value_loss),
                     dim(" · validation "),
                     validation,
                 ),
             ],
-            [dim("policy"), format_policy_loss(stats)],
-            [dim("value"), format_value_loss(stats, model.config)],
+            [dim("policy"), join(dim("val "), format_policy_loss(stats))],
+            [dim("value"), join(dim("val "), format_value_loss(stats, model.config))],
         ]
     )

@@ -138,7 +138,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         return (
             dim(text.UNKNOWN)
             if stats is None
-            else Span(text.losses(stats.policy_loss, stats.value_loss))
+            else Span(text.losses(stats.holdout_policy_loss, stats.holdout_value_loss))
         )
 
     def get_architecture(model: ModelView) -> str:
@@ -168,7 +168,10 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
             build_score_column("heuristic", 2),
             build_score_column("champion", 1),
             Column(
-                "LOSS P / V", format_losses, lambda m: m.training and m.training.policy_loss, drop=5
+                "VAL LOSS P / V",
+                format_losses,
+                lambda m: m.training and m.training.holdout_policy_loss,
+                drop=5,
             ),
             Column("AGE", lambda m: dim(text.about(m.age_s)), lambda m: m.age_s, True, drop=3),
             Column("ARCHITECTURE", lambda model: dim(get_architecture(model)), drop=7),

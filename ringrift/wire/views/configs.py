@@ -126,7 +126,7 @@ class ConfigView(View, frozen=True):
         games: Total games.
         shards: Total shards.
         full_rows: Total full-search samples.
-        games_per_s: The rate at which its games were recently registered.
+        games_per_s: The rate at which its games were stored in the last ten minutes.
         generation: The latest model generation.
         generator: The hash of the self-play model.
         champion: The hash of the champion.
@@ -137,7 +137,7 @@ class ConfigView(View, frozen=True):
         stages: How recently each pipeline stage completed.
         new_rows: Full-search samples added since the last training attempt.
         rows_due: The new samples required for the next training job, or None if none is planned.
-        live_games_per_s: The speed of its running self-play jobs.
+        live_games_per_s: The same as `games_per_s`.
         game_stats: How its recent games ended, or None if no recent shard has statistics.
         waits_for: The configuration whose champion will be transferred as this one's first model.
             Self-play starts after that.
@@ -188,11 +188,6 @@ class ConfigView(View, frozen=True):
     def is_scheduled(self) -> bool:
         """Whether it is neither paused nor removed from `pipeline.configs`."""
         return self.mode == "active" and not self.removed
-
-    @property
-    def current_games_per_s(self) -> float | None:
-        """The live estimate or, if that is unknown, the registered rate."""
-        return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s
 
     @property
     def games_until_training(self) -> int | None:

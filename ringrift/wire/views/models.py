@@ -274,6 +274,7 @@ class ModelView(View, frozen=True):
         track: Its training track, such as `gpu`. Empty for the main track, and from older nodes.
         compute_s: The configuration's estimated slot time up to this model, if known.
         smoothed: Its point on the Elo curve, which also uses the ratings of its neighbors.
+        gain: Its lead over the starting model, smoothed in the same way.
         champion_gap_error: For a recent champion, the standard error of the current one's lead.
         published_at: When it was published, in Unix seconds. None from older nodes.
         held_title: Whether a title's history or this node's events record it as a holder. Unlike
@@ -311,6 +312,7 @@ class ModelView(View, frozen=True):
     champion_gap_error: float | None = None
     published_at: float | None = None
     held_title: bool = False
+    gain: GainView | None = None
 
     @property
     def was_champion(self) -> bool:

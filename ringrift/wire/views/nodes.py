@@ -71,7 +71,7 @@ class NodeView(View, frozen=True):
         restarting: Whether a planned restart is in progress.
         silent: Whether it is a voter that stopped responding, even before gossip confirms it.
         unreachable_s: Seconds since it became unreachable, or None if it is not.
-        games_per_s: The combined speed of its running self-play jobs.
+        games_per_s: The rate at which its games were stored in the last ten minutes.
         cores: The number of CPU cores available to it.
         memory_bytes: Total memory.
         disk_bytes: The size of the file system that holds its data directory.

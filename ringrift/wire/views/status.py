@@ -99,7 +99,7 @@ class StatusView(View, frozen=True):
         data: This node's data directory.
         port_offset: This node's `--port-offset`.
         wait_reasons: All pending work items, counted by reason, most frequent first.
-        games_per_s: The cluster's current self-play speed, including jobs that are still running.
+        games_per_s: The rate at which games were stored in the last ten minutes.
         replicas: The replica counts of required files.
         backups: The latest backup of each node that has backups configured.
         election_s: Seconds without a leader before the latest election that this node observed.

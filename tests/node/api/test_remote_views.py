@@ -8,10 +8,8 @@ from ringrift.node.api.node_settings import list_changed_settings
 from ringrift.node.api.work_views import MAX_WORK_SHOWN, MIN_PENDING_SHOWN
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reports import ReceivedReport, build_job_reports
-from ringrift.node.health.throughput import MAX_RATE_AGE_S, SelfplayRates
 from ringrift.node.runtime import settings as s
 from ringrift.node.state import commands as c
-from ringrift.present.nodes import get_games_per_s
 from ringrift.wire.job import EXPORT_UNIT
 from ringrift.wire.reports import BackupReport, NodeReport
 from ringrift.wire.views import (
@@ -23,8 +21,8 @@ from ringrift.wire.views import (
     LoopView,
     ProgressView,
 )
-from tests.support.node.api.views import FakeHistory, make_observation, make_status
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha, training
+from tests.support.node.api.views import make_observation, make_status
+from tests.support.node.state.cluster import Ledger, join_command, sha, training
 
 LOSSES = ProgressView(5, 10, "rows", 2.0, 0.5, {"policy_loss": 2.5})
 
@@ -75,63 +73,6 @@ def test_stages_use_remote_progress() -> None:
         [stage] = [it for it in make_status(ledger, observed).stages if it.state == "running"]
         assert stage.name == running
     assert stage.figures["rate"] == LOSSES.rate
-
-
-def test_speed_is_known_before_first_shard_and_unknown_before_first_game() -> None:
-    ledger = create_cluster()
-    for node, jobs in (("gpu", 3), ("other", 1)):
-        for _ in range(jobs):
-            ledger.add()
-        ledger.claim(jobs, node)
-
-    def get_rates(observed: Observation) -> list[float | None]:
-        status = make_status(ledger, observed)
-        nodes = [node.games_per_s for node in status.nodes]
-        return [status.games_per_s, status.configs[0].live_games_per_s, *nodes]
-
-    assert get_rates(observe(gpu=receive(), other=receive())) == [None, None, 0.0, None, None]
-    fast, slow = receive(selfplay_rates={CONFIG: 2.0}), receive(selfplay_rates={CONFIG: 0.5})
-    assert get_rates(observe(gpu=fast, other=slow)) == [6.5, 6.5, 0.0, 6.0, 0.5]
-
-    # An older node sends no report, so only its shards reveal its games.
-    history = FakeHistory()
-    history.games_per_s = lambda config: 9.0
-    mixed = dataclasses.replace(observe(gpu=fast), history=history)
-    assert get_rates(mixed) == [9.0, 9.0, 0.0, 6.0, 3.0]
-
-    # The released field counts only registered games, so that it reveals a stall.
-    history.games_per_s = lambda config: 0.25
-    stalled = dataclasses.replace(observe(gpu=fast, other=slow), history=history)
-    config = make_status(ledger, stalled).configs[0]
-    assert (config.games_per_s, config.current_games_per_s) == (0.25, 6.5)
-    assert replace(config, live_games_per_s=None).current_games_per_s == 0.25
-
-
-def test_configuration_without_a_running_job_has_no_speed() -> None:
-    history = FakeHistory()
-    history.games_per_s = lambda config: 9.0
-    status = make_status(create_cluster(), dataclasses.replace(observe(), history=history))
-    assert status.games_per_s == status.configs[0].current_games_per_s == 0
-
-
-def test_idle_configuration_does_not_stand_in_for_an_unknown_speed() -> None:
-    ledger = create_cluster()
-    ledger.do(c.SetConfigMode(config="hex8_3p", mode="paused", by="n"))
-    ledger.add()
-    ledger.claim(node="gpu")
-    history = FakeHistory()
-    history.games_per_s = {"hex8_3p": 9.0}.get
-    status = make_status(ledger, dataclasses.replace(observe(gpu=receive()), history=history))
-    assert [config.current_games_per_s for config in status.configs] == [None, 0]
-    assert get_games_per_s(status) is None
-
-
-def test_rate_carries_over_to_new_jobs() -> None:
-    rates = SelfplayRates()
-    assert rates.update([(CONFIG, None)], 0) == {}
-    assert rates.update([(CONFIG, 1.0), (CONFIG, 3.0), (CONFIG, None)], 1) == {CONFIG: 2.0}
-    assert rates.update([(CONFIG, None)], 60) == {CONFIG: 2.0}
-    assert rates.update([(CONFIG, None)], 2 + MAX_RATE_AGE_S) == {}
 
 
 def test_node_view_has_reported_gpus_breakers_and_loops() -> None:

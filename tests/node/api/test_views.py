@@ -44,7 +44,7 @@ def test_new_node_reports_unknown_values_as_none() -> None:
     assert node.memory_percent is None
     assert status.voter_quorum_ok
     (config,) = status.configs
-    assert (config.games, config.games_per_s, config.champion_rating) == (0, None, None)
+    assert (config.games, config.games_per_s, config.champion_rating) == (0, 0.0, None)
     assert set(status.work_counts.values()) == {0}
 
 

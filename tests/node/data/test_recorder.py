@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from ringrift.node.data.history import MIN_RATE_SPAN_MS, History, Recorder, open_history
+from ringrift.node.data.history import History, Recorder, open_history
 from ringrift.node.raft.replica import EntryCursor, EntryWindow
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
@@ -20,37 +20,6 @@ from ringrift.wire.raft import Entry
 from tests.support.blocking import run_after_checkpoint
 from tests.support.node.data.history import CONFIG, FakeLog, ShardFeed
 from tests.support.node.virtual_clock import VirtualClock
-
-
-async def test_initial_burst_is_not_reported_as_rate(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    clock, start = VirtualClock(), trio.current_time()
-    log: Any = ShardFeed(clock, start + 10, start + 10.5, start + 30, start + 31)
-    history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(recorder.run_feed, LoopReporter(LoopRecord(), clock, lambda: None))
-        await trio.sleep(11)
-        assert recorder.games_per_s(CONFIG) is None  # 32 games in half a second
-        await trio.sleep(9 + MIN_RATE_SPAN_MS / 1000)
-        assert recorder.games_per_s(CONFIG) == pytest.approx(96 / 40)
-        nursery.cancel_scope.cancel()
-    history.close()
-
-
-async def test_loop_restart_does_not_double_count_games(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    clock, start = VirtualClock(), trio.current_time()
-    log: Any = ShardFeed(clock, start + 10, start + 20)
-    history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
-    for _ in range(3):
-        with trio.move_on_after(25):
-            await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
-    assert recorder.games_per_s(CONFIG) == pytest.approx(32 / 65)
-    history.close()
 
 
 @pytest.mark.extended

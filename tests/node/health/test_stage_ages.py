@@ -12,9 +12,6 @@ ENDED = {"NEW_GAMES_AVAILABLE": 9_000, "TRAINING_COMPLETED": 4_000, "PROMOTION_R
 
 
 class FakeHistory:
-    def games_per_s(self, config: str) -> float | None:
-        return None
-
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         return ENDED.get(event) if config == CONFIG else None
 

@@ -114,14 +114,12 @@ def encode(**fields: object) -> bytes:
         encode(jobs=[[1, 2, 3, 9, "rows", math.nan, 0.0, {}]]),
         encode(jobs=[[1, 2, 3, 9, "rows", None, 0.0, {"loss": math.inf}]]),
         encode(jobs=[[1, 2, 3, 9, "rows", None, 0.0, {}]] * (r.MAX_JOBS + 1)),
-        encode(selfplay_rates={"hex8_2p": 1e308}),
-        encode(selfplay_rates={"hex8_2p": -1.0}),
         encode(disk_bytes=2**63),
         encode(padding=bytes(r.MAX_REPORT_BYTES)),
         encode(gates="none"),
         b"",
     ],
-    ids=range(9),
+    ids=range(7),
 )
 def test_invalid_report_is_rejected(body: bytes) -> None:
     with pytest.raises(r.ReportError):

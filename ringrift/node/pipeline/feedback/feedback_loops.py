@@ -285,6 +285,7 @@ def _list_recently_decided_models(state: ClusterState, config: str, now_ms: int)
         model
         for model in recent
         if model.verdict is not None and model.verdict.decision != "undecided"
+        if model.training is not None  # An import says nothing about how training goes.
     )
     return list(islice(decided, MAX_VERDICTS))[::-1]
 

@@ -1,10 +1,10 @@
 """Measure how much stronger training has made a configuration's newest rated model."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from ringrift.train.stats.curve import Estimate
+from ringrift.train.stats.curve import MAX_POINTS, Estimate
 from ringrift.train.stats.rating import RatingFit
-from ringrift.wire.views import GainView, MeasuredGainView, ModelView
+from ringrift.wire.views import MeasuredGainView, ModelView
 
 
 def find_starting_model(rated: Sequence[ModelView]) -> ModelView:
@@ -13,17 +13,23 @@ def find_starting_model(rated: Sequence[ModelView]) -> ModelView:
     return next(imports, rated[0])
 
 
-def measure_latest_gain(
-    rated: Sequence[ModelView], leads: Mapping[str, Estimate], fit: RatingFit
-) -> MeasuredGainView | None:
-    """Compare the newest trained model of the champion's track with the starting model.
+def measure_leads(fit: RatingFit, models: Sequence[str], start: str) -> dict[str, Estimate]:
+    """Return the unsmoothed leads over `start`, for rated models that are not on a curve."""
+    leads: dict[str, Estimate] = {}
+    for first in range(0, len(models), MAX_POINTS):  # Their covariance grows with the square.
+        block = models[first : first + MAX_POINTS]
+        for name, error in zip(block, fit.compute_gap_errors(start, block), strict=True):
+            own = fit.ratings[name].elo
+            reference = fit.ratings[start].elo
+            assert own is not None and reference is not None
+            leads[name] = Estimate(own - reference, error)
+    return leads
+
+
+def find_latest_gain(rated: Sequence[ModelView]) -> MeasuredGainView | None:
+    """Return the gain of the champion's track's newest model, given the rated ones, oldest first.
 
     The champion would lag, because most models are never tested for promotion.
-
-    Args:
-        rated: The rated models, oldest first.
-        leads: The smoothed leads over the starting model, for the models on a curve.
-        fit: The ratings.
     """
     if not rated:
         return None
@@ -33,13 +39,9 @@ def measure_latest_gain(
         return None
     track = next((it.track for it in rated if it.status == "champion"), start.track)
     newest = next((it for it in reversed(trained) if it.track == track), trained[-1])
-    lead = leads.get(newest.sha256)
-    if lead is None:
-        assert newest.rating.elo is not None and start.rating.elo is not None
-        (error,) = fit.compute_gap_errors(newest.sha256, [start.sha256])
-        lead = Estimate(newest.rating.elo - start.rating.elo, error)
+    assert newest.gain is not None
     return MeasuredGainView(
-        gain=GainView(*lead),
+        gain=newest.gain,
         generation=newest.generation,
         games=newest.games_seen,
         start=start.sha256,

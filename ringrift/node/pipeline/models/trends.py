@@ -8,9 +8,8 @@ from weakref import WeakKeyDictionary
 from msgspec.structs import replace
 
 from ringrift.builtin.history import count_builtin_games
-from ringrift.node.pipeline.models.gains import find_starting_model, measure_latest_gain
+from ringrift.node.pipeline.models.gains import find_latest_gain, find_starting_model, measure_leads
 from ringrift.train.stats.curve import (
-    MAX_POINTS,
     Checkpoint,
     Estimate,
     Slope,
@@ -29,7 +28,7 @@ MAX_COMPARED_CHAMPIONS: Final = 200
 class _Curve(NamedTuple):
     smoothed: dict[str, Estimate]
     leads: dict[str, Estimate]
-    """The newest models' leads over the starting model."""
+    """The models' leads over the starting model."""
     slope: Slope | None
 
 
@@ -51,6 +50,8 @@ def analyze_ratings(
         lineages.setdefault((model.track, model.architecture), []).append(model)
     curves = {key: _fit_curve(fit, models, start, earlier) for key, models in lineages.items()}
     smoothed = {name: it for curve in curves.values() for name, it in curve.smoothed.items()}
+    leads = {name: it for curve in curves.values() for name, it in curve.leads.items()}
+    leads |= measure_leads(fit, [it.sha256 for it in rated if it.sha256 not in leads], start)
     gap_errors: dict[str, float] = {}
     if champion is not None:
         former = [model.sha256 for model in rated if model.was_champion][-MAX_COMPARED_CHAMPIONS:]
@@ -59,7 +60,12 @@ def analyze_ratings(
     def annotate(model: ModelView) -> ModelView:
         point = smoothed.get(model.sha256)
         rating = None if point is None else RatingView(*point, games=model.rating.games)
-        return replace(model, smoothed=rating, champion_gap_error=gap_errors.get(model.sha256))
+        return replace(
+            model,
+            smoothed=rating,
+            gain=GainView(*leads[model.sha256]),
+            champion_gap_error=gap_errors.get(model.sha256),
+        )
 
     trend = _compare_with_builtin(config, rated, champion, fit)
     leading = [model for model in trained if champion and model.track == champion.track] or trained
@@ -73,8 +79,7 @@ def analyze_ratings(
         )
     rated = list(map(annotate, rated))
     packaged = load_builtin_rating(config)
-    leads = {name: it for curve in curves.values() for name, it in curve.leads.items()}
-    latest = measure_latest_gain(rated, leads, fit)
+    latest = find_latest_gain(rated)
     return rated, replace(trend, builtin_model=packaged and packaged.sha256, latest=latest)
 
 
@@ -87,9 +92,7 @@ def _fit_curve(
     if (start, points) not in known:
         names = [it.name for it in points]
         smoothed = zip(names, smooth_ratings(fit, points), strict=True)
-        leads = zip(
-            names[-MAX_POINTS:], smooth_leads(fit, points[-MAX_POINTS:], start), strict=True
-        )
+        leads = zip(names, smooth_leads(fit, points, start), strict=True)
         known[start, points] = _Curve(dict(smoothed), dict(leads), measure_slope(fit, points))
     return known[start, points]
 

@@ -27,9 +27,6 @@ V = TypeVar("V", bound=msgspec.Struct)
 
 
 class _NoHistory:
-    def games_per_s(self, config: str) -> float | None:
-        return None
-
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         return None
 

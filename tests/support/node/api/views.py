@@ -12,9 +12,6 @@ PROCESS = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
 
 
 class FakeHistory:
-    def games_per_s(self, config: str) -> float | None:
-        return None
-
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         return 4_000 if event == "NEW_GAMES_AVAILABLE" else None
 

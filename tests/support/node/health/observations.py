@@ -16,9 +16,6 @@ from tests.support.node.state.cluster import Ledger, make_boot
 
 
 class EmptyHistory:
-    def games_per_s(self, config: str) -> float | None:
-        return None
-
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         return None
 
