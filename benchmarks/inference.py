@@ -4,12 +4,7 @@
 
 Runs untrained networks on batches of 64 positions from random games. "PyTorch" is the speedup over
 plain PyTorch, which is also measured on batches of 8 and 1. The exit code is 1 if any of these is
-below 0.9. "ONNX" is the speedup over ONNX Runtime on one thread, which needs `pip install onnx
-onnxruntime` and cannot compute lookahead features (see `onnx_peer.py`).
-
-"of peak" is relative to the matrix kernel with its operands in the L1 cache. It uses PyTorch's
-operation count, so Winograd convolutions can exceed 100%. See `search.py` for throughput during
-self-play.
+below 0.9.
 
 The implementations run in alternation, to reduce noise from other processes. Throughput uses the
 best CPU time, and each speedup is the median ratio of CPU times within a round.
@@ -23,61 +18,37 @@ from functools import partial
 
 import numpy as np
 import torch
-from torch.utils.flop_counter import FlopCounterMode
 
-from benchmarks import onnx_peer
 from ringrift.engine.config import Config, EngineError
-from ringrift.engine.jit import kernel
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, new_state, tables_for
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import PRESETS, Network, initial_network
-from ringrift.train.network.tile import multiply, select_tile, split_into_strips, tile_width
-from ringrift.train.network.vectors import Tile
 
 BATCH = 64
 SMALL_BATCHES = (8, 1)
 SECONDS = 1.0
-MIN_RUNS = 2
 MIN_COMPARISON_RUNS = 5
 MIN_SPEEDUP = 0.9
 """The margin below 1 allows for timing noise."""
-INPUTS, TILES = 128, 50_000
 
 
-def time_rounds(calls: Sequence[Callable[[], object]], min_runs: int) -> np.ndarray:
+def time_rounds(
+    calls: Sequence[Callable[[], object]],
+    min_runs: int,
+    clock: Callable[[], float] = time.thread_time,
+) -> np.ndarray:
     """Run the callables in alternation, and return their CPU seconds as [calls, rounds]."""
     seconds, spent = [list[float]() for _ in calls], 0.0
     while len(seconds[0]) < min_runs or spent < SECONDS * len(calls):
         for call, times in zip(calls, seconds, strict=True):
-            start = time.thread_time()
+            start = clock()
             call()
-            times.append(time.thread_time() - start)
+            times.append(clock() - start)
             spent += times[-1]
     return np.array(seconds)
-
-
-def time_calls(*calls: Callable[[], object]) -> list[float]:
-    """Return the minimum CPU seconds for each callable."""
-    return time_rounds(calls, MIN_RUNS).min(axis=1).tolist()
-
-
-@kernel
-def repeat_multiply(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
-    for _ in range(TILES):
-        multiply(tile, x, weight, out)
-
-
-def measure_peak_flops() -> float:
-    """Return the matrix kernel's FLOP/s on this core."""
-    tile = select_tile(48)
-    rows, outputs = len(tile[0]), tile_width(tile)
-    x, out = np.zeros((rows, INPUTS), np.float32), np.zeros((rows, outputs), np.float32)
-    weight = split_into_strips(np.zeros((INPUTS, outputs)), tile)
-    (seconds,) = time_calls(lambda: repeat_multiply(tile, x, weight, out))
-    return 2 * rows * INPUTS * outputs * TILES / seconds
 
 
 def sample_positions(config: Config) -> np.ndarray:
@@ -97,10 +68,8 @@ def sample_positions(config: Config) -> np.ndarray:
     return planes
 
 
-def compare(
-    evaluator: Evaluator, network: Network, planes: np.ndarray, *peers: Callable[[], object]
-) -> tuple[float, list[float]]:
-    """Return the evaluator's CPU seconds, and its speedups over plain PyTorch and each peer."""
+def compare(evaluator: Evaluator, network: Network, planes: np.ndarray) -> tuple[float, float]:
+    """Return the evaluator's CPU seconds, and its speedup over plain PyTorch."""
     a = network.architecture
     actions = a.policy_planes * a.height * a.width
     wanted = np.arange(0, len(planes) * actions, 100)  # about 1% of moves are legal
@@ -108,31 +77,21 @@ def compare(
     evaluate()  # Loading the kernels could use up the time for the measurement.
     plain = partial(network, torch.as_tensor(planes))
     with torch.inference_mode():
-        ours, *others = time_rounds([evaluate, plain, *peers], MIN_COMPARISON_RUNS)
-    return float(ours.min()), [float(np.median(other / ours)) for other in others]
+        ours, theirs = time_rounds([evaluate, plain], MIN_COMPARISON_RUNS)
+    return float(ours.min()), float(np.median(theirs / ours))
 
 
-def measure_preset(
-    config: Config, preset: str, planes: np.ndarray, peak_flops: float
-) -> tuple[str, float]:
+def measure_preset(config: Config, preset: str, planes: np.ndarray) -> tuple[str, float]:
     """Return one row of the report, and the lowest speedup over plain PyTorch."""
     network = initial_network(config, 0, preset, scalars=0).eval()  # search provides no scalars
     evaluator = Evaluator(network, device="cpu")
-    has_peer = onnx_peer.is_installed() and not network.architecture.outlook
-    peers = onnx_peer.build_peers(network, planes) if has_peer else []
-    with torch.inference_mode(), FlopCounterMode(display=False) as counter:
-        network(torch.as_tensor(planes))
-    seconds, (over_torch, *over_peers) = compare(evaluator, network, planes, *peers)
-    speedups = [over_torch]
-    for batch in SMALL_BATCHES:
-        speedups += compare(evaluator, network, planes[:batch])[1]
+    seconds, speedup = compare(evaluator, network, planes)
+    speedups = [speedup, *(compare(evaluator, network, planes[:it])[1] for it in SMALL_BATCHES)]
     millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6
     columns = " ".join(f"{speedup:8.2f}×" for speedup in speedups)
-    over_onnx = f"{min(over_peers):.2f}×" if peers else "-"
-    utilization = counter.get_total_flops() / seconds / peak_flops
     row = (
         f"{config.name:14} {preset:16} {millions:13.2f}  {evaluator.precision:9} "
-        f"{BATCH / seconds:10.0f} {columns} {over_onnx:>7} {utilization:8.0%}"
+        f"{BATCH / seconds:10.0f} {columns}"
     )
     return row, min(speedups)
 
@@ -148,20 +107,16 @@ def main() -> None:
         parser.error(str(error))
     torch.set_num_threads(1)
     retain_freed_memory()
-    if not onnx_peer.is_installed():
-        print("ONNX Runtime is not installed. To compare with it: pip install onnx onnxruntime")
-    peak_flops = measure_peak_flops()
-    print(f"matrix kernel peak: {peak_flops / 1e9:.0f} GFLOP/s")
     small_batches = " ".join(f"batch {batch}".rjust(9) for batch in SMALL_BATCHES)
     print(
         f"{'config':14} {'preset':16} {'M parameters':>13}  {'precision':9} "
-        f"{'evals/s':>10} {'PyTorch':>9} {small_batches} {'ONNX':>7} {'of peak':>8}"
+        f"{'evals/s':>10} {'PyTorch':>9} {small_batches}"
     )
     slower = list[str]()
     for config in configs:
         planes = sample_positions(config)
         for preset in arguments.presets:
-            row, speedup = measure_preset(config, preset, planes, peak_flops)
+            row, speedup = measure_preset(config, preset, planes)
             print(row, flush=True)
             if speedup < MIN_SPEEDUP:
                 slower.append(f"{preset} on {config.name} ({speedup:.2f}×)")

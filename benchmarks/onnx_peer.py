@@ -1,15 +1,15 @@
-"""ONNX Runtime as an optional peer for `inference.py`.
+"""ONNX Runtime and OpenVINO as peers for `runtimes.py`, in float and in their own 8 bits.
 
-A network is exported as it is and, if it is purely convolutional, also in the NCHW layout that
-ONNX Runtime optimizes best. Each export runs whole and in small batches that stay in the cache. The
-benchmark compares with the fastest variant. All variants compute every logit.
+A network is exported with standard convolutions in the NCHW layout, which they optimize best. Its
+inputs include the lookahead features, and its policy has the outputs of each cell.
 """
 
-import io
+import os
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
-from importlib.util import find_spec
+from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import torch
@@ -17,33 +17,18 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from ringrift.train.network import Network
-from ringrift.train.network.folding import FoldedConvolution, fold_batch_norm
-from ringrift.train.network.fused import can_fuse
+from ringrift.train.network.folding import FoldedConvolution
 
-SMALL_BATCH = 8
-
-
-def is_installed() -> bool:
-    return all(find_spec(name) is not None for name in ("onnx", "onnxruntime"))
+Run = Callable[[np.ndarray], np.ndarray]
+"""Takes a batch of inputs, and returns the win logits."""
 
 
-class PlainNetwork(nn.Module):
-    """A folded network that returns only policy and win logits."""
+class GridNetwork(nn.Module):
+    """A folded network with standard convolutions. A mask clears the off-board cells."""
 
     def __init__(self, folded: Network) -> None:
         super().__init__()
         self.folded = folded
-
-    def forward(self, planes: Tensor) -> tuple[Tensor, Tensor]:
-        outputs = self.folded(planes)
-        return outputs.policy, outputs.wins
-
-
-class GridNetwork(PlainNetwork):
-    """The same function with standard convolutions. A mask clears the off-board cells."""
-
-    def __init__(self, folded: Network) -> None:
-        super().__init__(folded)
         board, trunk = folded.board, folded.trunk
         mask = torch.zeros(board.height * board.width).index_fill(0, board.grid_indices, 1)
         self.mask = mask.reshape(1, 1, board.height, board.width) if board.hexagonal else None
@@ -85,34 +70,53 @@ def extract_filter(unit: nn.Module) -> tuple[Tensor, Tensor]:
     return functional.pad(taps, (1, 1)).unflatten(2, (3, 3)).contiguous(), bias
 
 
-def build_peers(network: Network, planes: np.ndarray) -> list[Callable[[], object]]:
-    """Return functions that evaluate `planes`, after checking their results against PyTorch."""
-    folded, a = fold_batch_norm(network), network.architecture
-    modules = [PlainNetwork(folded), *([GridNetwork(folded)] if can_fuse(a) and a.squeeze else [])]
-    expected = folded(torch.as_tensor(planes)).policy.reshape(len(planes), a.policy_planes, -1)
-    on_board = network.board.grid_indices.numpy()
-    peers = []
-    for module in modules:
-        for size in (len(planes), SMALL_BATCH):
-            batches = np.split(planes, len(planes) // size)
-            peer = partial(run_batches, create_session(module, batches[0]), batches)
-            logits = np.concatenate([policy for policy, _ in peer()]).reshape(expected.shape)
-            np.testing.assert_allclose(logits[..., on_board], expected[..., on_board], atol=1e-3)
-            peers.append(peer)
-    return peers
+def build_grid_inputs(folded: Network, planes: np.ndarray) -> np.ndarray:
+    """Return the stem's inputs as [B, channels, height, width]."""
+    board, cells = folded.board, folded.build_stem_inputs(torch.as_tensor(planes))
+    grid = cells.new_zeros(len(cells), board.height * board.width, cells.shape[2])
+    grid[:, board.grid_indices] = cells
+    return grid.transpose(1, 2).unflatten(2, (board.height, board.width)).contiguous().numpy()
 
 
-def create_session(module: nn.Module, example: np.ndarray):
-    import onnxruntime
-
-    file = io.BytesIO()
+def build_peers(
+    folded: Network, calibration: list[np.ndarray], directory: Path
+) -> Iterator[tuple[str, Run]]:
+    """Yield each runtime and precision, for batches of the size of those in `calibration`."""
+    exported = directory / "float.onnx"
     with warnings.catch_warnings(action="ignore"):  # the exporter reports every traced constant
-        inputs = (torch.as_tensor(example),)
-        torch.onnx.export(module.eval(), inputs, file, input_names=["planes"], dynamo=False)
+        example = (torch.as_tensor(calibration[0]),)
+        torch.onnx.export(GridNetwork(folded), example, exported, input_names=["x"], dynamo=False)
+    yield from _build_onnx_runtime(exported, calibration)
+    yield from _build_openvino(exported, calibration)
+
+
+def _build_onnx_runtime(exported: Path, calibration: list[np.ndarray]) -> Iterator[tuple[str, Run]]:
+    import onnxruntime
+    from onnxruntime import quantization
+
+    prepared, quantized = exported.with_name("prepared.onnx"), exported.with_name("int8.onnx")
+    quantization.quant_pre_process(exported, prepared, skip_symbolic_shape=True)
+    reader = SimpleNamespace(get_next=partial(next, ({"x": x} for x in calibration), None))
+    quantization.quantize_static(
+        prepared, quantized, reader, per_channel=True, activation_type=quantization.QuantType.QUInt8
+    )
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = options.inter_op_num_threads = 1
-    return onnxruntime.InferenceSession(file.getvalue(), options, ["CPUExecutionProvider"])
+    for precision, path in (("float", exported), ("int8", quantized)):
+        session = onnxruntime.InferenceSession(path, options, ["CPUExecutionProvider"])
+        yield f"ONNX Runtime {precision}", lambda x, run=session.run: run(None, {"x": x})[1]
 
 
-def run_batches(session, batches: list[np.ndarray]) -> list[list[np.ndarray]]:
-    return [session.run(None, {"planes": batch}) for batch in batches]
+def _build_openvino(exported: Path, calibration: list[np.ndarray]) -> Iterator[tuple[str, Run]]:
+    os.environ["OPENVINO_TELEMETRY_OPTOUT"] = "1"
+    import nncf
+    import openvino
+
+    core = openvino.Core()
+    model = core.read_model(exported)
+    quantized = nncf.quantize(model, nncf.Dataset(calibration), subset_size=len(calibration))
+    for precision, each in (("float", model), ("int8", quantized)):
+        options = {"INFERENCE_NUM_THREADS": 1, "PERFORMANCE_HINT": "LATENCY"}
+        request = core.compile_model(each, "CPU", options).create_infer_request()
+        infer = partial(request.infer, share_inputs=True, share_outputs=True)
+        yield f"OpenVINO {precision}", lambda x, infer=infer: infer([x])[1]

@@ -29,6 +29,7 @@ SMALL_RUNS = {
     "play_screen": ". --starts 1 --keys 2",
     "quorum": "transfer --times 1",
     "serve": "--positions 2 --games 2 --requests 10",
+    "served_search": ". hex8_2p --positions 12",
     "serve_safety": "--games 2",
     "serving_costs": "hex8_2p --positions 1",
     "simulator_costs": "hex8_2p --scale 0.2",
@@ -65,6 +66,7 @@ SMALL_CONSTANTS = {
     "experiments.value_loss": {"GAMES": 4},
 }
 NEED_SERVERS = {"compare_service", "serve_games", "time_limits"}
+NEED_PEERS = {"runtimes"}
 
 
 def test_every_script_is_named_by_a_page():
@@ -85,7 +87,7 @@ def test_script_imports_and_prints_its_help(name, monkeypatch, capsys):
 
 def test_every_standalone_script_has_a_small_run():
     names = {name.removeprefix("benchmarks.") for name in SCRIPTS}
-    assert names - NEED_SERVERS == SMALL_RUNS.keys()
+    assert names - NEED_SERVERS - NEED_PEERS == SMALL_RUNS.keys()
 
 
 @pytest.mark.slow

@@ -1,0 +1,179 @@
+"""Compare 8-bit inference with ONNX Runtime and OpenVINO, on one core.
+
+    pip install onnx onnxruntime openvino nncf
+    python -m benchmarks.runtimes [CONFIG ...] [--presets scout scout64]
+
+The peers cannot compute lookahead features, so every runtime gets them ready-made. ringrift
+computes as many logits as a placement has. Each peer runs in float and in its own 8 bits, and a
+batch of 64 also in chunks that stay in the cache. The speedup is over the fastest of those.
+
+The peak is the rate of the same 8-bit instructions on operands that stay in the L1 cache.
+"""
+
+import argparse
+import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from benchmarks import onnx_peer
+from benchmarks.inference import sample_positions, time_rounds
+from ringrift.engine.config import Config
+from ringrift.engine.jit import kernel
+from ringrift.train.network import Network, initial_network
+from ringrift.train.network.features import compute_features
+from ringrift.train.network.folding import fold_batch_norm
+from ringrift.train.network.fused import FusedNetwork, evaluate_pass
+from ringrift.train.network.fused_kernels import compute_logits
+from ringrift.train.network.int8_convolution import (
+    Int8Workspace,
+    allocate_workspace,
+    convolve_int8,
+    quantize_weights,
+)
+from ringrift.train.network.int8_products import (
+    GROUP_CHANNELS,
+    GROUP_QUADS,
+    QUAD,
+    TileSums,
+    select_instruction_set,
+)
+from ringrift.train.network.tile import aligned_zeros, select_tile, tile_width
+from ringrift.train.network.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
+from ringrift.train.search.tree import WIN_SHARE
+
+CHUNKS = {1: (1,), 64: (64, 8)}
+"""The chunk sizes that the peers try for each batch size."""
+LOGITS_PER_POSITION = 150
+MAX_PEER_ERROR = 0.1
+REPEATS = 100
+PEAK_GROUPS = 10_000
+MIN_ROUNDS = 20
+
+
+def create_network(config: Config, preset: str) -> Network:
+    """Return a folded network. The exporter would merge its biases if they were all 0."""
+    network = initial_network(config, 0, preset, lookahead_version=2)
+    generator = torch.Generator().manual_seed(0)
+    for parameter in network.parameters():
+        parameter += 0.01 * torch.randn(parameter.shape, generator=generator)
+    return fold_batch_norm(network)
+
+
+def prepare_ours(folded: Network, planes: np.ndarray) -> Callable[[], np.ndarray]:
+    """Return a function that evaluates a batch as the search loop does, and returns its wins."""
+    network, count = FusedNetwork(folded, quantized=True), len(planes)
+    single, lookahead, tile = network.create_pass(1)
+    by_cell, overall = compute_features(lookahead, planes)
+    outputs = {
+        name: aligned_zeros(count, *getattr(single, name).shape[1:])
+        for name in ("features", "seats", "utilities")
+    }
+    compiled = single._replace(by_cell=by_cell, overall=overall, trusts_flags=0, **outputs)
+    logits = np.zeros((count, network.actions), np.float32)
+    wanted = (np.arange(count)[:, None] * network.actions + np.arange(LOGITS_PER_POSITION)).ravel()
+    flat = planes.reshape(*planes.shape[:2], -1)
+
+    def evaluate() -> np.ndarray:
+        evaluate_pass(compiled, tile, flat, WIN_SHARE)
+        compute_logits(compiled.policy, tile, compiled.features, wanted, logits)
+        return compiled.seats
+
+    return evaluate
+
+
+def run_all(calls: list[Callable[[], np.ndarray]]) -> list[np.ndarray]:
+    return [call() for call in calls]
+
+
+def compare(folded: Network, planes: np.ndarray, batch: int) -> str:
+    """Time all of `planes` in batches, after checking each runtime against PyTorch."""
+    expected = folded(torch.as_tensor(planes)).wins.softmax(1).numpy()
+    ours = [prepare_ours(folded, each) for each in np.split(planes, len(planes) // batch)]
+    found = np.concatenate([call()[:, : expected.shape[1]] for call in ours])
+    np.testing.assert_allclose(found, expected, atol=MAX_PEER_ERROR)
+    inputs = onnx_peer.build_grid_inputs(folded, planes)
+    peers = {}
+    for size in CHUNKS[batch]:
+        chunks = np.split(inputs, len(inputs) // size)
+        with tempfile.TemporaryDirectory() as directory:
+            for name, run in onnx_peer.build_peers(folded, chunks, Path(directory)):
+                wins = torch.cat([torch.tensor(run(chunk)) for chunk in chunks]).softmax(1)
+                np.testing.assert_allclose(wins, expected, atol=MAX_PEER_ERROR, err_msg=name)
+                peers[f"{name} by {size}"] = [partial(run, chunk) for chunk in chunks]
+    runs = [partial(run_all, calls) for calls in (ours, *peers.values())]
+    # A peer may compute on another thread.
+    seconds = time_rounds(runs, MIN_ROUNDS, time.process_time)
+    ours_us, *peers_us = 1e6 * np.median(seconds, axis=1) / len(planes)
+    times = ", ".join(f"{name} {us:.1f}" for name, us in zip(peers, peers_us, strict=True))
+    return f"{ours_us:.1f} µs, {min(peers_us) / ours_us:.1f}× the fastest peer ({times})"
+
+
+@kernel
+def repeat_convolution(
+    tile: Tile, w: Int8Workspace, x: np.ndarray, weight: np.ndarray, steps: np.ndarray
+) -> None:
+    for _ in range(REPEATS):
+        convolve_int8(tile, w, x[0], weight, steps, steps, 0.0, x[1])
+
+
+@simd_intrinsic
+def add_products(code: Emitter, x: Array, weight: Array, count: Scalar, out: Array) -> None:
+    """Add `count` groups of products to a tile's sums, from operands that stay in the L1 cache."""
+    sums = TileSums(code)
+    with code.loop(count) as step:
+        at = code.build.and_(step, step.type(1))  # The compiler would hoist constant products.
+        group = weight.view(2, GROUP_QUADS, code.columns.stop, QUAD)[at]
+        rows = x.view(2, code.rows, GROUP_CHANNELS)[at]
+        sums.add_group([rows[row] for row in range(code.rows)], group)
+    for row in range(code.rows):
+        for total in sums.convert_row(row):
+            out.add_lanes(total)
+
+
+@kernel
+def repeat_products(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
+    add_products(tile, x, weight, PEAK_GROUPS, out)
+
+
+def measure_convolution(folded: Network) -> str:
+    """Return the rate of a trunk convolution, including the rounding of its inputs."""
+    channels, board = folded.architecture.channels, folded.board
+    tile = select_tile(channels)
+    w = allocate_workspace(board.xy.numpy(), board.hexagonal, channels)
+    shape = (w.neighbors.shape[1], channels, channels)
+    weight, steps = quantize_weights(np.ones(shape, np.float32), channels, tile)
+    x = aligned_zeros(2, board.cells + 1, channels)
+    convolve = partial(repeat_convolution, tile, w, x, weight, steps)
+    multiply = partial(repeat_products, tile, w.inputs.ravel(), weight.ravel(), x[1, 0])
+    seconds, peak_seconds = time_rounds([convolve, multiply], MIN_ROUNDS).min(axis=1)
+    rate = REPEATS * board.cells * np.prod(shape) / seconds
+    peak = PEAK_GROUPS * GROUP_CHANNELS * len(tile[0]) * tile_width(tile) / peak_seconds
+    return (
+        f"{rate / 1e9:.0f} billion multiply-adds per second, {rate / peak:.0%} of the peak of "
+        f"{select_instruction_set()}"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("configs", nargs="*", default=["hex8_2p", "square8_2p"])
+    parser.add_argument("--presets", nargs="+", default=["scout", "scout64"])
+    options = parser.parse_args()
+    torch.set_num_threads(1)
+    torch.set_grad_enabled(False)
+    for config in map(Config.parse, options.configs):
+        planes = sample_positions(config)
+        for preset in options.presets:
+            folded, label = create_network(config, preset), f"{config.name} {preset}"
+            print(f"{label} convolution: {measure_convolution(folded)}", flush=True)
+            for batch in CHUNKS:
+                print(f"{label} batch {batch}: {compare(folded, planes, batch)}", flush=True)
+
+
+if __name__ == "__main__":
+    main()
