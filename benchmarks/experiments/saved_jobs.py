@@ -150,10 +150,10 @@ def import_champion(cluster: Cluster, file: Path, config: str) -> None:
 
 
 def play_selfplay(
-    cluster: Cluster, config: str, settings: PipelineSettings, games: int, samples: int = 0
+    cluster: Cluster, config: str, settings: PipelineSettings, games: int, is_mature: bool = False
 ) -> None:
-    """Play with the search budget of a configuration that has `samples` samples so far."""
-    item = build_selfplay_item(config, settings, samples=samples)
+    """Play with the search of a young or a mature configuration."""
+    item = build_selfplay_item(config, settings, deep=is_mature)
     for first in range(0, games, GAMES_PER_JOB):
         payload = replace(item.payload, games=min(GAMES_PER_JOB, games - first))
         cluster.run(replace(item, payload=payload))
@@ -174,7 +174,7 @@ def play_games(
     cluster = Cluster(directory, seed=0)
     import_champion(cluster, model, config)
     settings = PipelineSettings(configs=(config,))
-    play_selfplay(cluster, config, settings, games, settings.deep_search_samples * is_mature)
+    play_selfplay(cluster, config, settings, games, is_mature)
     shards = [shard.facts for shard in cluster.state.shards.oldest_first(config)]
     files = [Weights(shard.sha256, str(cluster.blobs.path(shard.sha256))) for shard in shards]
     return PlayedGames(files, sum(shard.full_rows for shard in shards), cluster.cpu_s)

@@ -319,6 +319,13 @@ def build_format_19() -> list[Entry]:
     return ledger.entries
 
 
+def build_format_19_search() -> list[Entry]:
+    """Format 19: a self-play item with a search rule."""
+    ledger = make_ledger(19)
+    ledger.add(SELFPLAY.with_options(SelfplayOptions(rule="best-first")))
+    return ledger.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -380,5 +387,6 @@ if __name__ == "__main__":
         "format-17-titles": build_format_17_titles,
         "format-18": build_format_18,
         "format-19": build_format_19,
+        "format-19-search": build_format_19_search,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

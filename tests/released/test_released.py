@@ -349,6 +349,17 @@ def test_format_19_log_keeps_the_duration_of_each_job(tmp_path: Path) -> None:
     assert state.digest() == "a85f16977ac0ac471bafda5569d0712f55933cc22d3e1a15e0495b2244255a41"
 
 
+def test_format_19_log_keeps_the_search_rule_of_selfplay(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-19-search", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    (item,) = state.work.pending()
+    assert item.payload.rule == "best-first"
+    assert state.digest() == "14e4087e3ca4cabd035e05da61a24ea8b0035f473b6ffcc540d2f9623cfdeb26"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(

@@ -14,7 +14,7 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.costs import size_match
-from ringrift.node.pipeline.cluster.scaling import count_lineage_samples
+from ringrift.node.pipeline.cluster.scaling import is_mature
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
@@ -50,8 +50,8 @@ def build_manual_work(
     config = resolve_config(state, request.config).name
     match request:
         case AddSelfplay(games=games):
-            samples = count_lineage_samples(state, config, settings)
-            work = build_selfplay_item(config, settings, samples=samples)
+            deep = is_mature(state, config, settings)
+            work = build_selfplay_item(config, settings, deep=deep)
             payload = msgspec.structs.replace(work.payload, games=games)
             if needs_warm_start(state, config, settings):
                 payload = msgspec.structs.replace(payload, teacher=settings.warm_start)

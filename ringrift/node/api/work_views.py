@@ -195,6 +195,7 @@ def _format_parameters(item: Item) -> dict[str, str]:
     if isinstance(item.payload, SelfplayWork):
         options = item.payload.options or SelfplayOptions()
         values |= {"teacher": item.payload.active_teacher, "options": None, **asdict(options)}
+        values["rule"] = item.payload.rule
     values |= {
         "timeout": f"{item.timeout_s} s",
         "requires_gpu": "yes" if item.needs.gpu else None,

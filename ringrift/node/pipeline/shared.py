@@ -35,7 +35,10 @@ SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
 READ_AT_START = ("claim_ttl_s", "release_patience_s")
 """Settings that each leader reads from its own profile."""
 NAME = "settings"
-DEEP_SEARCH_FACTOR = 2
+DEEP_SEARCH_FACTOR = 10
+"""A mature model's budget relative to a young model's. Its search stops early on most moves."""
+BEST_FIRST_COST = 0.3
+"""The time that best-first self-play takes, relative to sequential halving with the same budget."""
 CONFIGS_SETTING = "pipeline.configs"
 INITIAL_CONFIGS = "pipeline.initial_configs"
 _ALL = '"all"'
@@ -104,11 +107,11 @@ def _apply_overrides(base: S, overrides: tuple[tuple[str, str], ...]) -> S:
 
 
 def scale_search_budget(
-    pipeline: PipelineSettings, config: str, samples: int = 0
+    pipeline: PipelineSettings, config: str, is_mature: bool = False
 ) -> PipelineSettings:
-    """Return the settings with search budgets scaled for a configuration with `samples` so far."""
+    """Return the settings with search budgets scaled for a configuration."""
     factor = get_config_factor(config, pipeline.searches)
-    if 0 < pipeline.deep_search_samples <= samples:
+    if is_mature:
         factor *= DEEP_SEARCH_FACTOR
     full, cheap = (
         min(MAX_SIMULATIONS, max(2, round(budget * factor)))

@@ -98,6 +98,7 @@ class Features:
 
     # Format 19.
     served_tests = Feature(f.SERVED_TESTS)
+    deep_selfplay = Feature(f.DEEP_SELFPLAY)
 
     is_newest = Feature(f.NEWEST)
 

@@ -205,6 +205,9 @@ RETESTED_PROMOTIONS = 19
 REJECTED_COPIES = 19
 """A rollback also rejects the copies on other tracks, unless the track has won a title since."""
 
+DEEP_SELFPLAY = 19
+"""A self-play item names its search rule."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 
@@ -324,6 +327,7 @@ SINCE: dict[str, int] = {
     "StartTest": STORED_TITLES,
     "title_tests": STORED_TITLES,
     "ServedOutcome": SERVED_TESTS,
+    "SelfplayOptions.rule": DEEP_SELFPLAY,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -19,7 +19,7 @@ import trio
 
 from ringrift.base.format import format_duration, format_size
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.pipeline.cluster.scaling import count_lineage_samples
+from ringrift.node.pipeline.cluster.scaling import is_mature
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
@@ -84,8 +84,8 @@ def plan_offline_work(
         return "draining" if row.mode == "draining" else "this node is not eligible for work"
     planned: OfflineWork = []
     for name, config in state.configs.rows.items():
-        samples = count_lineage_samples(state, name, settings)
-        work = build_selfplay_item(name, settings, samples=samples).payload
+        deep = is_mature(state, name, settings)
+        work = build_selfplay_item(name, settings, deep=deep).payload
         if config.mode == "active" and isinstance(work, SelfplayWork):
             planned.append(
                 (

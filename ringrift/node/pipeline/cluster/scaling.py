@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
-from ringrift.node.pipeline.shared import scale_search_budget
+from ringrift.node.pipeline.shared import BEST_FIRST_COST, scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, TrainingWork
@@ -107,12 +107,12 @@ def scale_settings(
 ) -> PipelineSettings:
     """Return the settings with the cadence, window, item size and search budget scaled."""
     rate = _measure_simulation_rate(state, config) if _is_enabled(state, settings) else 0.0
-    scale = _convert_to_scale(rate, settings)
+    is_deep = rate > 0 and is_mature(state, config, settings)
+    scale = _convert_to_scale(rate * (BEST_FIRST_COST if is_deep else 1), settings)
     if scale == 1:
         return settings
     search = 1
-    counted = count_lineage_samples(state, config, settings)
-    simulations = scale_search_budget(settings, config, counted).full_simulations
+    simulations = scale_search_budget(settings, config, is_deep).full_simulations
     if (capacity := measure_training_capacity(state, config)) is not None:
         # Games that training cannot use would only fill the disks. Rounding down keeps it busy.
         affordable = min(MAX_SURPLUS_SIMULATIONS, rate * settings.max_reuse / capacity)
@@ -164,6 +164,17 @@ def count_lineage_samples(state: ClusterState, config: str, settings: PipelineSe
     counted, _ = count_selfplay_samples(state, config, settings)
     per_game = min(settings.max_samples_per_game, MAX_SAMPLES_PER_GAME)
     return counted + per_game * count_earlier_games(state, config)
+
+
+def is_mature(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
+    """Return whether a configuration's self-play uses the served search.
+
+    A young model learns more from many cheap games, and a mature model has little left to learn
+    from them.
+    """
+    if not state.features.deep_selfplay:
+        return False
+    return 0 < settings.deep_search_samples <= count_lineage_samples(state, config, settings)
 
 
 def get_width_factor(preset: Preset | None) -> float:

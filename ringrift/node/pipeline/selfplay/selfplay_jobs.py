@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.scaling import count_lineage_samples, scale_settings
+from ringrift.node.pipeline.cluster.scaling import is_mature, scale_settings
 from ringrift.node.pipeline.feedback.feedback_loops import compute_temperature_boost
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.selfplay.allocation import Shares
@@ -130,8 +130,7 @@ def _build_largest_item(
         options = SelfplayOptions()
     else:
         options = _build_options(settings, compute_temperature_boost(shares.loops, config))
-    samples = count_lineage_samples(state, config, settings)
-    work = build_selfplay_item(config, settings, options, samples)
+    work = build_selfplay_item(config, settings, options, deep=is_mature(state, config, settings))
     if needs_warm_start(state, config, settings):
         return replace(work, payload=replace(work.payload, teacher=settings.warm_start))
     return work
@@ -164,14 +163,17 @@ def build_selfplay_item(
     config: str,
     settings: PipelineSettings,
     options: SelfplayOptions | None = None,
-    samples: int = 0,
+    *,
+    deep: bool = False,
 ) -> AddWork:
-    """Build a self-play item for a configuration that has `samples` full-search samples.
+    """Build a self-play item with the served search if `deep`, and otherwise with the cheap one.
 
     `options` overrides those in the settings.
     """
-    settings = scale_search_budget(settings, config, samples)
+    settings = scale_search_budget(settings, config, deep)
     options = options or _build_options(settings)
+    if deep:
+        options = replace(options, rule="best-first")
     work = SelfplayWork(
         games=settings.selfplay_games_per_item,
         parallel_games=settings.parallel_games,

@@ -289,7 +289,7 @@ class PipelineSettings(Section, frozen=True):
         Meta(
             ge=0,
             description="full-search samples after which a game configuration's self-play uses "
-            "twice the simulations; 0 disables the increase",
+            "the served search, with ten times the simulations; 0 disables the switch",
         ),
     ] = 1_000_000
     temperature: Annotated[

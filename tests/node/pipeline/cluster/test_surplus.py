@@ -14,14 +14,14 @@ from tests.support.node.state.cluster import CONFIG
 
 
 def plan_search(cluster, simulations):
-    """Play 120,000 simulations per second for ten minutes, and return the next item's search."""
+    """Play 400,000 simulations per second for ten minutes, and return the next item's search."""
     for _ in range(25):
         cluster.ledger.clock_offset_ms += 30_000
-        rows = 30 * 120_000 // simulations
+        rows = 30 * 400_000 // simulations
         quality = ShardQuality(simulations, 0.5, 0)
         cluster.play(games=10_000, full_rows=rows, decisions=rows, quality=quality)
     settings = scale_settings(cluster.state, CONFIG, PipelineSettings(deep_search_samples=1))
-    work = build_selfplay_item(CONFIG, settings, samples=1).payload
+    work = build_selfplay_item(CONFIG, settings, deep=True).payload
     return work.full_simulations
 
 
@@ -34,12 +34,12 @@ def set_training_speed(cluster, samples_per_s, seconds):
 
 @pytest.mark.parametrize(
     ("samples_per_s", "seconds", "simulations"),
-    [(50_000, 600, 24), (4_000, 600, 72), (10, 600, 384), (10, 5, 24)],
+    [(50_000, 600, 120), (4_000, 600, 240), (10, 600, 360), (10, 5, 120)],
 )
 def test_search_deepens_only_as_long_as_training_stays_busy(samples_per_s, seconds, simulations):
     cluster = Cluster()
     set_training_speed(cluster, samples_per_s, seconds)
-    assert plan_search(cluster, 24) == simulations
+    assert plan_search(cluster, 120) == simulations
     # The deeper search yields fewer samples, which must not undo it.
     assert plan_search(cluster, simulations) == simulations
 
@@ -51,7 +51,7 @@ def test_games_that_the_gpu_track_can_train_on_are_not_surplus():
     training = replace(large.training, rows_drawn=500_000, seconds=10)
     cluster.state.models.rows[large.sha256] = replace(large, training=training)
     set_training_speed(cluster, 10, 600)
-    assert plan_search(cluster, 24) == 24
+    assert plan_search(cluster, 120) == 120
 
 
 def test_learning_rate_halves_after_a_plateau_and_stays_low():

@@ -186,7 +186,8 @@ def test_weaker_architecture_gets_less_training():
     ],
 )
 def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_fraction, scale):
-    cluster, settings = Cluster(), PipelineSettings(full_fraction=full_fraction)
+    cluster = Cluster()
+    settings = PipelineSettings(full_fraction=full_fraction, deep_search_samples=0)
     cluster.ledger.clock_offset_ms += 3_600_000
     for _ in range(25):
         cluster.ledger.clock_offset_ms += 30_000

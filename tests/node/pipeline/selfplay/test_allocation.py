@@ -175,16 +175,6 @@ def test_game_time_estimate_uses_the_latest_search_budget():
     assert found.seconds_per_game[SMALL] == pytest.approx(4, 0.01)
 
 
-@pytest.mark.parametrize(
-    ("threshold", "samples", "expected"),
-    [(1000, 999, (12, 4)), (1000, 1000, (24, 8)), (0, 10**7, (12, 4))],
-)
-def test_search_budget_doubles_with_enough_samples(threshold, samples, expected):
-    settings = PipelineSettings(deep_search_samples=threshold)
-    work = build_selfplay_item(SMALL, settings, samples=samples).payload
-    assert (work.full_simulations, work.cheap_simulations) == expected
-
-
 def test_search_budget_is_scaled_per_configuration() -> None:
     settings = PipelineSettings(
         searches=(f"{LARGE}=2", f"{SMALL}=0.25"),

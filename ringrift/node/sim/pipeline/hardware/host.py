@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.data.placement import MAX_HOLDERS
 from ringrift.node.pipeline.cluster.tracks import architecture_name, is_gpu_model
+from ringrift.node.pipeline.shared import BEST_FIRST_COST
 from ringrift.node.pipeline.training.retirement import batch_hashes
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -193,9 +194,10 @@ class Host(Worker):
         return Demand(cpu_s, board.inference_us / 1e6 / self.kind.gpu_speed, positions, model)
 
     def _plan_selfplay(self, config: str, work: SelfplayWork) -> Progress:
+        cost = BEST_FIRST_COST if work.rule == "best-first" else 1.0
         return Progress(
             demand=self._build_inference(config, work.weights, SELFPLAY_POSITIONS),
-            size=work.games * _count_evaluations(config, work.full_simulations),
+            size=cost * work.games * _count_evaluations(config, work.full_simulations),
             wait_s=costs.JOB_STARTUP_S + self._download_model(work.weights),
             model=work.weights,
             run_id=self.cluster.draw_hex(32),
