@@ -55,6 +55,15 @@ def test_force_overrides_an_outage_but_not_a_refusal(member, monkeypatch, error,
     assert intent.pending(member) is None
 
 
+def test_node_keeps_running_until_the_cluster_has_removed_it(member, monkeypatch):
+    refusals = [RefusedError("quorum", 409), RefusedError("revoked", 403, MEMBER_REVOKED)]
+    stop_node = Mock()
+    monkeypatch.setattr(leave, "post_with_failover", Mock(side_effect=refusals))
+    monkeypatch.setattr(leave, "stop_node", stop_node)
+    assert (ringrift("leave", "--data", member.data).returncode, stop_node.call_count) == (2, 0)
+    assert (ringrift("leave", "--data", member.data).returncode, stop_node.call_count) == (0, 1)
+
+
 def test_unfinished_leave_blocks_a_join_or_an_init(member, token):
     intent.record(member, "leave")
     member.identity.unlink()
