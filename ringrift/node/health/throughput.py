@@ -4,9 +4,9 @@ A running job's own speed would omit the time that its slot spends on training a
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import Final
 
 from ringrift.node.health.observed import Observation
@@ -37,7 +37,7 @@ def measure_throughput(
     counted shard is unknown while games are being played, and otherwise zero.
     """
     shards = _list_recent_shards(state, observed.now_ms)
-    span_ms = observed.now_ms - shards[0].at_ms if shards else 0
+    span_ms = _measure_span_ms([shard.at_ms for shard in shards], observed.now_ms)
     by_config = Counter[str]()
     by_node = Counter[str]()
     for shard in shards[1:] if span_ms >= MIN_RATE_SPAN_MS else ():
@@ -67,6 +67,18 @@ def measure_throughput(
             for node in nodes.union(by_node, filter(observed.is_alive, players))
         },
     )
+
+
+def _measure_span_ms(times_ms: Sequence[int], now_ms: int) -> int:
+    """Return the time in which the shards after the first were played.
+
+    The games since the last shard are not stored yet, so that time counts only once the next shard
+    is overdue. A slow node's rate would otherwise halve between its shards.
+    """
+    if len(times_ms) < 2:
+        return 0
+    longest_gap_ms = max(after - before for before, after in pairwise(times_ms))
+    return max(times_ms[-1], now_ms - longest_gap_ms) - times_ms[0]
 
 
 def _list_recent_shards(state: ClusterState, now_ms: int) -> list[Shard]:

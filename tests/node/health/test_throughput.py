@@ -33,7 +33,8 @@ def test_rate_includes_the_time_in_which_no_self_play_runs():
     ledger = Ledger.bootstrap()
     store(ledger, 0, 20, 20)
     assert list_rates(ledger) == pytest.approx([64 / 40] * 4, rel=0.001)
-    assert list_rates(ledger, after_s=24) == pytest.approx([1.0] * 4, rel=0.001)
+    assert list_rates(ledger, after_s=19) == list_rates(ledger)  # The next shard is not yet due.
+    assert list_rates(ledger, after_s=44) == pytest.approx([1.0] * 4, rel=0.001)
     assert list_rates(ledger, after_s=RATE_WINDOW_MS / 1000 + 1) == [0.0] * 4
 
 
