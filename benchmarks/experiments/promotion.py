@@ -2,7 +2,7 @@
 
     python -m benchmarks.experiments.promotion [--runs 300] [--challengers 10000] [--players 2]
 
-Takes about half an hour on one core. The first table gives the outcome of a single test. The second
+Takes about 15 minutes on one core. The first table gives the outcome of a single test. The second
 comes from runs of 80 models through the real controllers and state machine, in which every model is
 tested. Games are independent, and a lead counts no more than on the scale of the ratings.
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import format_duration
+from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
 from ringrift.node.sim.pipeline.fleet import Fleet
@@ -56,7 +57,7 @@ class ProgressChecker:
         is_expected = self._expects_promotions()
         if is_expected:
             cluster.counts.longest_wait_s = max(cluster.counts.longest_wait_s, waited_s)
-        if waited_s < PROMOTION_TIMEOUT_S:
+        if waited_s < PROMOTION_TIMEOUT_S + self._count_other_tests() * MAX_TEST_DELAY_MS / 1000:
             return
         text = f"clearly stronger candidates have waited for {format_duration(waited_s)}"
         if is_expected:
@@ -86,6 +87,14 @@ class ProgressChecker:
         if len(published_ms) < MIN_STRONGER_CANDIDATES:
             return 0.0
         return (log.now_ms - published_ms[0]) / 1000
+
+    def _count_other_tests(self) -> int:
+        """Count the champion's weaker challengers. The budget can delay the test after each."""
+        threshold = self._jobs.get_champion_elo(CONFIG) + CLEARLY_STRONGER_ELO
+        return sum(
+            self._champion in model.matches and self._jobs.get_elo(model.sha256) < threshold
+            for model in self._cluster.state.models.for_config(CONFIG)
+        )
 
     def _count_reliable_workers(self) -> int:
         return self._cluster.plan.workers - (self._fleet.faulty is not None)

@@ -23,7 +23,8 @@ SERIAL_FRACTION: Final = 0.26
 """Of training `scout`. It was measured with two threads, and is assumed for more."""
 JOB_STARTUP_S: Final = 0.5
 TRAINING_STARTUP_S: Final = 5.0
-EVALUATIONS_PER_OPENING: Final = 1.4
+MOVES_PER_OPENING: Final = 5
+"""The searches that select an even opening cost about as much as this many moves."""
 OPTIMIZER_STATE_FACTOR: Final = 4
 """The size of an optimizer state relative to its model."""
 

@@ -211,11 +211,8 @@ class Host(Worker):
         wait_s = costs.JOB_STARTUP_S + sum(
             map(self._download_model, (work.candidate, work.opponent))
         )
-        opponent = self.cluster.state.models.rows.get(work.opponent)
-        if opponent is not None and not work.rating:
-            # The champion evaluates openings on one core: one multiply-add per weight and cell.
-            gflop = 2 * opponent.provenance.bytes / 4 * parsed.board_spec.cells / 1e9
-            wait_s += work.openings * costs.EVALUATIONS_PER_OPENING * gflop / costs.CORE_GFLOPS
+        if work.is_title_test:
+            size += work.openings * costs.MOVES_PER_OPENING * work.budgets[1]
         large = [name for name in (work.candidate, work.opponent) if self._is_gpu_model(name)]
         if not large:
             return Progress(self._build_inference(config, None, 0), size, wait_s)
