@@ -48,6 +48,8 @@ UNSTORED_STRINGS = {
     # A default that is stored only inside a work item, and a rejection code.
     "uniform",
     "gpu_memory",
+    # The search rule of a self-play item that stores none.
+    "halving",
     # Opponents that are stored only as the work items and matches that name them.
     "anchor-2",
     "anchor-32",

@@ -132,7 +132,7 @@ def test_selfplay_job_receives_all_payload_fields() -> None:
 
 
 def test_selfplay_job_receives_the_feedback_options() -> None:
-    options = SelfplayOptions(temperature=0.7, opponent="heuristic-2", opponent_share=0.25)
+    options = SelfplayOptions(0.7, opponent="heuristic-2", opponent_share=0.25, rule="best-first")
     job = build_job(item(SELFPLAY.with_options(options)))
     assert {name: getattr(job, name) for name in options.__struct_fields__} == asdict(options)
 

@@ -8,7 +8,6 @@ from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, bui
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import DEEP_SELFPLAY
-from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.wire.job import ShardQuality
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import CONFIG
@@ -39,10 +38,6 @@ def test_search_stays_cheap_until_every_node_can_read_the_rule():
     assert (work.rule, work.full_simulations) == ("halving", 12)
     with pytest.raises(c.CommandError):
         cluster.state.features.require(build_selfplay_item(CONFIG, cluster.settings, deep=True))
-
-
-def test_worker_plays_the_rule_of_its_item():
-    assert build_worker_jobs()["self-play item"].rule == "best-first"
 
 
 def test_one_core_of_deep_search_is_not_taken_for_a_cluster():
