@@ -112,7 +112,8 @@ def _select_first_moves(turn: Turn, free: int, variants: int, deep: bool) -> tup
     is_new = turn.heights[origin] == 0
     useful = int64(0)
     if deep:
-        useful = project_onto_rays(rays, origin, turn.attackers[height] if is_new else int64(-1))
+        attackers = int64(turn.attackers[height]) if is_new else int64(-1)
+        useful = project_onto_rays(rays, origin, attackers)
     calm = counts = int64(0)
     if deep and is_new and not _leave_marker(turn, START)[1]:
         omitted = free & ~useful & ~score_plain_moves(turn, free, variants)

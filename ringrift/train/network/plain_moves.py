@@ -77,7 +77,7 @@ def score_plain_moves(turn: Turn, free: int, variants: int) -> int:
             lead = LEAD_OFFSET + start[STACK_LEAD] + survives
             record_result(turn, 1 << variant, int64(landings & markers != 0), territory, lead)
     sharp |= markers & markers << 1  # Adjacent markers affect each other.
-    return free & ~cut_rays(rays, rays.edges[origin] | sharp)
+    return free & ~cut_rays(rays, int64(rays.edges[origin] | sharp))
 
 
 @kernel
