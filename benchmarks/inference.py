@@ -30,6 +30,7 @@ from ringrift.train.network import PRESETS, Network, initial_network
 BATCH = 64
 SMALL_BATCHES = (8, 1)
 SECONDS = 1.0
+MIN_RUNS = 2
 MIN_COMPARISON_RUNS = 5
 MIN_SPEEDUP = 0.9
 """The margin below 1 allows for timing noise."""
@@ -49,6 +50,11 @@ def time_rounds(
             times.append(clock() - start)
             spent += times[-1]
     return np.array(seconds)
+
+
+def time_calls(*calls: Callable[[], object]) -> list[float]:
+    """Return the minimum CPU seconds for each callable."""
+    return time_rounds(calls, MIN_RUNS).min(axis=1).tolist()
 
 
 def sample_positions(config: Config) -> np.ndarray:
