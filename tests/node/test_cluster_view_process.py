@@ -81,10 +81,12 @@ def test_nodes_agree_on_progress_and_speed(cluster: Cluster) -> None:
             if item.progress is not None and item.kind == "selfplay"
         ]
         worker = find_worker(status)
-        return progress and worker and (worker.games_per_s, status.games_per_s, progress)
+        rate = worker and worker.games_per_s  # It is known after 30 seconds of shards.
+        return progress and rate and (rate, status.games_per_s, progress)
 
     node_rate, cluster_rate, [(*_, job_rate)] = cluster.agree_on(extract)
-    assert node_rate == cluster_rate == job_rate
+    # The stored rate also covers the time between jobs.
+    assert 0 < node_rate == cluster_rate <= 1.25 * job_rate
     # The count changes too quickly to be equal everywhere, but it must be recent.
     for site in cluster.sites.values():
         site.until(

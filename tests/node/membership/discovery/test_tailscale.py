@@ -118,7 +118,8 @@ def test_malformed_status_raises_short_error(data: bytes) -> None:
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_raise_tailscale_error(data: bytes) -> None:
     with pytest.raises(TailscaleError):
-        parse_tailscale_status(b"{" + data, 1)
+        # The last byte keeps a `data` such as "}" from completing a valid document.
+        parse_tailscale_status(b"{" + data + b"\0", 1)
 
 
 @pytest.fixture
