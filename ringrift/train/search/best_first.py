@@ -146,7 +146,7 @@ def update_path(f: Forest, g: int, leaf: int) -> None:
 def restore_statistics(f: Forest, g: int, nodes: int) -> None:
     """Count the first `nodes` nodes of a reused tree as visited, without spending the budget."""
     for node in range(min(nodes, int64(f.nodes[g])) - 1, -1, -1):
-        if f.judged[g, node]:
+        if f.has_value[g, node]:
             _update_node(f, g, node)
 
 

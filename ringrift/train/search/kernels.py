@@ -250,9 +250,9 @@ def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
     # edge capacity if the arrays are full.
     node = ROOT
     while node > 0 or not _is_finished(f, g):
-        is_judged = f.judged[g, node] or (node > 0 and copy_transposition(f, g, node))
+        has_value = f.has_value[g, node] or (node > 0 and copy_transposition(f, g, node))
         is_resolved = f.seat[g, node] < 0 or (node > 0 and f.proof[g, node] >= 0)
-        if is_judged and (is_resolved or f.visits[g, node] == 0):
+        if has_value and (is_resolved or f.visits[g, node] == 0):
             _visit_leaf(f, g, node)
             node = ROOT
             continue
@@ -322,12 +322,12 @@ def finish_leaf(
     node = int64(f.leaf[g])
     if has_logits:
         _write_priors(f, w, g, node, bool(f.is_best_first[g]))
-    if not f.judged[g, node]:
+    if not f.has_value[g, node]:
         seat = int64(f.seat[g, node])
         for start in range(0, f.own.shape[2], t.players):
             end = start + t.players
             absolute_values(values[start:end], seat, f.own[g, node, start:end])
-        f.judged[g, node] = True
+        f.has_value[g, node] = True
         register_evaluation(f, g, node)
         _visit_leaf(f, g, node)
     f.status[g] = DONE if _is_finished(f, g) else SEARCHING

@@ -86,7 +86,7 @@ class Forest(NamedTuple):
     first: NDArray[np.int32]  # [G, N]
     choices: NDArray[np.int32]  # [G, N]
     visits: NDArray[np.int32]  # [G, N] 0 for a reused node that this search has not visited
-    judged: NDArray[np.bool_]  # [G, N] whether `own` is set
+    has_value: NDArray[np.bool_]  # [G, N] whether `own` is set
     has_priors: NDArray[np.bool_]  # [G, N] whether `logit` and `prior` are set, which may be later
     children: NDArray[np.int32]  # [G, N] number of expanded edges
     favorite: NDArray[np.int32]  # [G, N] offset of the likeliest unexpanded edge, or -1
@@ -165,7 +165,7 @@ def new_forest(
         first=ints(slots, nodes),
         choices=ints(slots, nodes),
         visits=ints(slots, nodes),
-        judged=np.zeros((slots, nodes), dtype=np.bool_),
+        has_value=np.zeros((slots, nodes), dtype=np.bool_),
         has_priors=np.zeros((slots, nodes), dtype=np.bool_),
         children=ints(slots, nodes),
         favorite=ints(slots, nodes),
@@ -294,7 +294,7 @@ def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal
     f.visits[g, node] = 0
     f.proof[g, node] = -1
     f.seat[g, node] = row[SEAT] if legal > 0 else -1
-    f.judged[g, node] = legal == 0
+    f.has_value[g, node] = legal == 0
     f.has_priors[g, node] = False
     f.children[g, node] = 0
     f.key[g, node] = position_hash(t, row)
@@ -393,7 +393,7 @@ def copy_transposition(f: Forest, g: int, node: int) -> bool:
     The root is never copied, because it can lack some edges, and its priors include noise.
     """
     twin = int64(f.by_key[g, _get_bucket(f, g, node)])
-    if not (0 < twin < f.nodes[g] and f.judged[g, twin] and f.key[g, twin] == f.key[g, node]):
+    if not (0 < twin < f.nodes[g] and f.has_value[g, twin] and f.key[g, twin] == f.key[g, node]):
         return False
     count = int64(f.choices[g, node])
     if count != f.choices[g, twin]:  # The hashes collide.
@@ -402,7 +402,7 @@ def copy_transposition(f: Forest, g: int, node: int) -> bool:
     source, target = int64(f.first[g, twin]), int64(f.first[g, node])
     copy(f.logit[g, source:], f.logit[g, target : target + count])
     copy(f.prior[g, source:], f.prior[g, target : target + count])
-    f.judged[g, node] = True
+    f.has_value[g, node] = True
     f.has_priors[g, node] = f.has_priors[g, twin]
     index_edges(f, g, node)
     return True
@@ -434,7 +434,7 @@ def _move_node(f: Forest, g: int, node: int, to: int, parent: int) -> None:
     if to != node:
         copy(f.state[g, node], f.state[g, to])
         f.seat[g, to] = f.seat[g, node]
-        f.judged[g, to] = f.judged[g, node]
+        f.has_value[g, to] = f.has_value[g, node]
         f.has_priors[g, to] = f.has_priors[g, node]
         f.key[g, to] = f.key[g, node]
         copy(f.own[g, node], f.own[g, to])

@@ -1,4 +1,4 @@
-"""A machine that is told that it may go takes no needed file with it."""
+"""Deleting a released machine loses no needed file."""
 
 import random
 from dataclasses import dataclass, field
@@ -174,7 +174,7 @@ class Cluster:
                 self.delete(node)
 
     def is_last(self, node: str) -> bool:
-        """The commands tell a cluster's only node that its disk holds everything."""
+        """Commands report that a single-node cluster has no other replicas."""
         return [row.id for row in self.state().members.nodes()] == [node]
 
     async def take_step(self) -> None:

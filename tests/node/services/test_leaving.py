@@ -5,7 +5,7 @@ from unittest.mock import Mock
 from ringrift.node.services import leaving
 
 
-def test_planner_can_tell_drained_nodes_from_unreachable_ones(monkeypatch):
+def test_planner_distinguishes_drained_from_unreachable_nodes(monkeypatch):
     build_route = Mock()
     monkeypatch.setattr(leaving, "build_leave_route", build_route)
     node, replication = Mock(dead_nodes=lambda: {"lost"}), Mock()

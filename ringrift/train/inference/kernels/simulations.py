@@ -72,7 +72,7 @@ def _select_new_leaves(
     t = look.tables
     for g in range(len(f.status)):
         capacity = kernels.select_leaves(f, t, w, g, g + 1)
-        while f.status[g] == WAITING and f.judged[g, f.leaf[g]]:
+        while f.status[g] == WAITING and f.has_value[g, f.leaf[g]]:
             kernels.encode_leaf(f, t, m, w, g, b.planes[0])
             write_position_features(look, b.flat_planes[0], p.by_cell[0], p.overall[0], NO)
             b.slots[0] = g
