@@ -8,8 +8,6 @@ on first use, so importing this package loads neither PyTorch nor numba.
 import importlib
 from typing import TYPE_CHECKING
 
-from ringrift.moved import find_moved_modules
-
 if TYPE_CHECKING:
     from ringrift.client import (
         AddressError,
@@ -109,6 +107,3 @@ if not TYPE_CHECKING:  # Type checkers would otherwise accept any name.
 
 def __dir__() -> list[str]:
     return [*globals(), *__all__]
-
-
-find_moved_modules()

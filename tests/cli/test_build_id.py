@@ -27,8 +27,6 @@ BUILD_INPUTS = (
     "ringrift/base/__init__.py",
     "ringrift/base/subprocesses.py",
     "ringrift/build.py",
-    "ringrift/moved.py",
-    "ringrift/old_names.py",
 )
 
 

@@ -7,10 +7,7 @@ import sys
 
 import pytest
 
-from ringrift.play import deprecated
-from ringrift.play.board import to_plain_text
 from ringrift.play.controller import Controller
-from ringrift.play.deprecated import parse_keys
 from ringrift.play.draw.screen import draw_screen
 from ringrift.play.labels import label_cells
 from ringrift.play.line_mode import run_line_mode
@@ -144,16 +141,6 @@ def test_pasted_text_is_typed_and_never_interpreted() -> None:
     assert "> q[bold][2J" in read_screen(view)
 
 
-def test_released_view_and_board_still_render() -> None:
-    session = new_session("hexagonal_2p", "human", "human")
-    assert {deprecated.line_width(line) for line in deprecated.View(session).render(80, 24)} == {80}
-    marks = deprecated.Highlights(cursor="12,0,-12")
-    lines = deprecated.draw_board(
-        Position.read(session.game.state), marks, 40, 10, centre=marks.cursor
-    )
-    assert any("[ · ]" in to_plain_text(line) for line in lines)
-
-
 def test_stack_description_lists_all_rings() -> None:
     state = new_session("square8_2p", "human", "human").game.state.replace("S=", "S=3,4:1222", 1)
     assert Position.read(state).describe("3,4") == (
@@ -199,13 +186,6 @@ def test_enter_plays_the_hinted_move() -> None:
     assert label_cells("square8")[hinted.split()[-1]] in view.message
     view.handle_key("enter")
     assert view.session.played[-1].text == hinted
-
-
-def test_escape_sequences_are_parsed_as_keys() -> None:
-    assert parse_keys("\x1b[A\x1bOBq\r\x1b[5~\x1b[1;5C\x1b[99~é\x03") == [
-        *("up", "down", "q", "enter", "pgup", "é", "ctrl-c")
-    ]
-    assert parse_keys("\x1b") == ["esc"]
 
 
 @pytest.mark.extended

@@ -44,9 +44,8 @@ def test_every_release_in_the_changelog_has_fixtures() -> None:
     rows = re.findall(row, (HERE / "README.md").read_text(), re.MULTILINE)
     assert {version for version, *_ in rows} == set(versions)
     assert {commit: int(number) for _, commit, number, _ in rows} == RELEASES
-    for _, commit, _, data in rows:
+    for *_, data in rows:
         assert (HERE / data).exists()
-        assert (HERE / f"interfaces/{commit}.txt").exists()
 
 
 @pytest.mark.extended

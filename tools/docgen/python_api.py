@@ -43,7 +43,6 @@ def _render_class(cls: type[object]) -> Iterator[str]:
         yield "**Constructor**"
         yield from _render_docstring(members["__init__"])
     for name, member in members.items():
-        # The type check also excludes the compatibility aliases that `ringrift.moved` adds.
         if name.startswith("_") or type(member) not in _MEMBER_TYPES:
             continue
         yield f"#### `{cls.__name__}.{name}`"
