@@ -33,7 +33,7 @@ from ringrift.node.state.work import (
     Outcome,
     SelfplayOutcome,
 )
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.node.pipeline.panels import PanelCluster

@@ -13,13 +13,13 @@ from ringrift.player.analyzer_cache import AnalyzerCache
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.search import WinEvaluator
+from ringrift.stats.scores import Histogram, Score, confidence_interval
 from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import make_value_function
 from ringrift.train.games.player import Player, Position, SearchPlayer, match_budget
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import Network
 from ringrift.train.network.weights import load_weights
-from ringrift.train.stats.scores import Histogram, Score, confidence_interval
 
 
 class LevelPlayer:

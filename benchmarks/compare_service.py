@@ -30,7 +30,7 @@ from ringrift.engine.state import new_state, tables_for
 from ringrift.player.levels import LEVELS
 from ringrift.serve.webgame.player import UnplayableError, warm_up
 from ringrift.serve.webgame.positions import get_default_rules
-from ringrift.train.stats.scores import build_histogram
+from ringrift.stats.scores import build_histogram
 from tests.support.webgame import WebGame, to_notation
 from tests.support.webgame_freeze import list_offered
 

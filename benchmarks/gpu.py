@@ -26,6 +26,7 @@ from torch.utils.flop_counter import FlopCounterMode
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.node.runtime.limits import detect_usable_cores
+from ringrift.stats.schedule import training_core_count
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import enable_tf32
 from ringrift.train.check.throughput import NEWEST_LOOKAHEAD, build_gpu_network
@@ -37,7 +38,6 @@ from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weigh
 from ringrift.train.network.inputs import packed_size
 from ringrift.train.runner.precompile import UniformEvaluator
 from ringrift.train.search.search import Budget
-from ringrift.train.stats.schedule import training_core_count
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS

@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from benchmarks.experiments.saved_jobs import play_builtin_games
 from ringrift import builtin
+from ringrift.stats.schedule import SAMPLES_PER_THREAD
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import retain_freed_memory
-from ringrift.train.stats.schedule import SAMPLES_PER_THREAD
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import SAMPLES_UNIT, Progress, TrainingJob, Weights
 

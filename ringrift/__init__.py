@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from ringrift.player.analysis import Analysis, RankedMove
     from ringrift.player.model import Model, load_model
     from ringrift.registry.errors import ModelError
+    from ringrift.stats.rating import Match, Rating, fit_ratings
     from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, read_shard
     from ringrift.train.inference.evaluator import Evaluator, load_evaluator
     from ringrift.train.network import Network, initial_network
     from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
-    from ringrift.train.stats.rating import Match, Rating, fit_ratings
 
 __version__ = "0.6.0"
 
@@ -92,7 +92,7 @@ _EXPORTS = {
     "train.inference.evaluator": ("Evaluator", "load_evaluator"),
     "train.network": ("Network", "initial_network"),
     "train.network.weights": ("WeightsError", "WeightsInfo", "load_weights", "save_weights"),
-    "train.stats.rating": ("Match", "Rating", "fit_ratings"),
+    "stats.rating": ("Match", "Rating", "fit_ratings"),
 }
 
 

@@ -9,14 +9,14 @@ from ringrift.base.arguments import convert_arguments
 from ringrift.node.hashgraph.agreement import Agreement
 from ringrift.node.hashgraph.driver import ConsensusSession
 from ringrift.registry.verification import Participant, Verification, verify_promotion
-from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.panel.plan import StagePlan, plan_stage
-from ringrift.train.stats.panel.promotion import (
+from ringrift.stats.panel.evidence import collect_evidence
+from ringrift.stats.panel.plan import StagePlan, plan_stage
+from ringrift.stats.panel.promotion import (
     propose_promotion,
     verify_certificate,
     vote_on_promotion,
 )
-from ringrift.train.stats.sequential import SMALL_GAIN_TEST
+from ringrift.stats.sequential import SMALL_GAIN_TEST
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import verify_fork_proof
 from ringrift.wire.panel_reports import decode_reports, encode_report

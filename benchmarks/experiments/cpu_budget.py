@@ -30,8 +30,8 @@ from ringrift.client import Client, ClientError, node_socket_path
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.player.levels import get_level
+from ringrift.stats.scores import Histogram, confidence_interval
 from ringrift.train.games.player import baseline
-from ringrift.train.stats.scores import Histogram, confidence_interval
 from ringrift.wire.views import StatusView
 
 CONFIG = Config.parse("hex8_2p")

@@ -29,6 +29,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import TURN, Row, new_state, tables_for
 from ringrift.player.model import Model
 from ringrift.registry import ModelError, ModelRegistry
+from ringrift.stats.scores import build_histogram, confidence_interval
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.player import match_budget
@@ -36,7 +37,6 @@ from ringrift.train.games.selfplay_openings import play_random_opening
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.search.search import Search, SearchEvaluator
-from ringrift.train.stats.scores import build_histogram, confidence_interval
 from ringrift.train.training.validation import load_validated_model
 
 SLOTS = 64

@@ -21,10 +21,10 @@ from ringrift.engine.baselines import Baseline, find_baseline
 from ringrift.engine.config import Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import SEAT, TURN, Moves, Row, Tables, tables_for
+from ringrift.stats.scores import Score, build_histogram, confidence_interval
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.openings import random_openings
-from ringrift.train.stats.scores import Score, build_histogram, confidence_interval
 
 RANDOM, HEURISTIC_1, HEURISTIC_2, HEURISTIC_3 = (
     "random-1",

@@ -28,11 +28,11 @@ from ringrift.engine.state import tables_for
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import Level
+from ringrift.stats.rating import Match, head_to_head_difference
+from ringrift.stats.scores import Histogram
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import load_weights, save_weights
-from ringrift.train.stats.rating import Match, head_to_head_difference
-from ringrift.train.stats.scores import Histogram
 from ringrift.train.training.growth import copy_weights
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import TrainingDone, TrainingJob, Weights

@@ -23,9 +23,9 @@ from statistics import fmean
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.fixed_length import run_test
-from ringrift.train.stats.promotion import expected_win_rate
-from ringrift.train.stats.scores import Histogram, build_histogram, sum_histograms
+from ringrift.stats.fixed_length import run_test
+from ringrift.stats.promotion import expected_win_rate
+from ringrift.stats.scores import Histogram, build_histogram, sum_histograms
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.state.cluster import Ledger, match
 

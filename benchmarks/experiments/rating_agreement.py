@@ -28,11 +28,11 @@ from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.registry import ModelRegistry, ModelUnavailableError
+from ringrift.stats.ladder import find_nearest_anchor, load_ladder
+from ringrift.stats.rating import Match, head_to_head_difference
+from ringrift.stats.scores import NORMAL_95, build_histogram
 from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
-from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
-from ringrift.train.stats.rating import Match, head_to_head_difference
-from ringrift.train.stats.scores import NORMAL_95, build_histogram
 from ringrift.train.training.transfer import run_transfer
 from ringrift.wire.job import EvaluationDone, EvaluationJob, TransferJob, Weights
 from ringrift.wire.views import ModelQuery, RatingView

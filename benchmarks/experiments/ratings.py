@@ -37,10 +37,10 @@ from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, RESULT_CODES
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
-from ringrift.train.stats.ladder import load_ladder
-from ringrift.train.stats.promotion import RANDOM
-from ringrift.train.stats.rating import Match, Rating, fit_ratings
-from ringrift.train.stats.scores import NORMAL_95, Histogram
+from ringrift.stats.ladder import load_ladder
+from ringrift.stats.promotion import RANDOM
+from ringrift.stats.rating import Match, Rating, fit_ratings
+from ringrift.stats.scores import NORMAL_95, Histogram
 from ringrift.wire.views import ModelsView, RatingView
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.state.cluster import SELFPLAY, Ledger

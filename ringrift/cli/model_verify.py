@@ -85,7 +85,7 @@ def _format_result(
     members: Path | None,
 ) -> list[str]:
     from ringrift.present.certification import describe_approvals
-    from ringrift.train.stats.panel.promotion import assess_certificate
+    from ringrift.stats.panel.promotion import assess_certificate
     from ringrift.wire.text import printable
 
     terms = certificate.evidence.terms

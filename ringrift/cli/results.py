@@ -52,8 +52,8 @@ def summarize(
     as_json: AsJson = False,
 ) -> None:
     """Compute statistics from a directory's raw matches and write its summary.json."""
-    from ringrift.train.stats.results import SUMMARY, read_folder, write_summary
-    from ringrift.train.stats.results import summarise as build_summary
+    from ringrift.stats.results import SUMMARY, read_folder, write_summary
+    from ringrift.stats.results import summarise as build_summary
 
     with as_user_error(OSError, ValueError):
         summary = build_summary(read_folder(folder), anchor, anchor_elo)

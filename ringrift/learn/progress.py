@@ -20,13 +20,13 @@ from ringrift.learn.events import (
     TrainingFinished,
     TrainingStarted,
 )
-from ringrift.train.stats.schedule import (
+from ringrift.stats.schedule import (
     MAX_SAMPLES_PER_GAME,
     WARM_START_SAMPLES,
     long_game_factor,
     training_threshold,
 )
-from ringrift.train.stats.scores import Histogram, Score, build_histogram
+from ringrift.stats.scores import Histogram, Score, build_histogram
 
 
 def is_model(player: str) -> bool:

@@ -25,11 +25,11 @@ from ringrift.learn.progress import Candidate, Progress, is_model
 from ringrift.present.models import format_losses, format_match_result
 from ringrift.present.table import clip, format_table
 from ringrift.present.text import elo
-from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import Match, Rating
-from ringrift.train.stats.scores import NORMAL_95, check_diversity, confidence_interval
-from ringrift.train.stats.selection import estimate_ratings
-from ringrift.train.stats.velocity import Snapshot, pace, velocity
+from ringrift.stats.promotion import HEURISTIC
+from ringrift.stats.rating import Match, Rating
+from ringrift.stats.scores import NORMAL_95, check_diversity, confidence_interval
+from ringrift.stats.selection import estimate_ratings
+from ringrift.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.job import Progress as Advance
 from ringrift.wire.job import format_unit
 from ringrift.wire.views import RatingView

@@ -17,8 +17,8 @@ from ringrift.node.pipeline.models.ratings import (
 )
 from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.node.runtime.json_parts import encode_in_parts
+from ringrift.stats.rating import Match
 from ringrift.train.base.artifacts import write_file
-from ringrift.train.stats.rating import Match
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import ModelsView
 

@@ -24,9 +24,9 @@ from ringrift.ops.match_store import (
 )
 from ringrift.ops.models import load_model
 from ringrift.registry import ModelRegistry, is_model_reference
+from ringrift.stats.results import ResultsError
+from ringrift.stats.scores import build_histogram, confidence_interval
 from ringrift.train.games.player import check_baseline
-from ringrift.train.stats.results import ResultsError
-from ringrift.train.stats.scores import build_histogram, confidence_interval
 from ringrift.wire.job import EvaluationDone, EvaluationJob
 
 MAX_OPENINGS = 100_000

@@ -16,8 +16,7 @@ from ringrift.base.errors import UserError
 from ringrift.base.writing import atomic_write
 from ringrift.build import PACKAGE, source_commit
 from ringrift.ops.match_runner import MatchPlan
-from ringrift.train.games.player import match_settings
-from ringrift.train.stats.results import (
+from ringrift.stats.results import (
     MAX_FILE_BYTES,
     RatedPlayer,
     RawMatch,
@@ -28,6 +27,7 @@ from ringrift.train.stats.results import (
     read_raw,
     search_hash,
 )
+from ringrift.train.games.player import match_settings
 from ringrift.wire.job import EvaluationDone
 
 FILE_NAME = "matches.jsonl"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from ringrift.base.errors import as_user_error
 from ringrift.ops import Reporter
-from ringrift.train.stats.results import (
+from ringrift.stats.results import (
     SUMMARY,
     MetricComparison,
     ResultsError,

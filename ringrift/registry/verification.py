@@ -6,8 +6,8 @@ from typing import Literal
 import msgspec
 
 from ringrift.node.net.endorsements import verify_endorsement
-from ringrift.train.stats.panel.minimum_terms import list_weak_terms
-from ringrift.train.stats.panel.promotion import verify_certificate
+from ringrift.stats.panel.minimum_terms import list_weak_terms
+from ringrift.stats.panel.promotion import verify_certificate
 from ringrift.wire import certificates
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Certificate, PanelMember, compute_quorum

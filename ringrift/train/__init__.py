@@ -7,10 +7,7 @@ Subpackages:
     inference: Model evaluators and the inference server.
     data: Shards, replay, datasets and batches.
     network, search: Network architectures and tree search.
-    feedback: Formulas used by the feedback loops.
-    stats: Ratings, promotion tests and match results.
     base: Job context, process setup, GPU errors and durable files.
 
-`job` is the entry point of a job process, and `together` is the entry point for `torchrun`. The
-node imports `stats` and `feedback`, so they must not import PyTorch or numba.
+`job` is the entry point of a job process, and `together` is the entry point for `torchrun`.
 """

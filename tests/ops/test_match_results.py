@@ -16,7 +16,7 @@ from ringrift.ops.match import MatchRequest, _Match, expand_seatings, play_match
 from ringrift.ops.match_runner import MatchPlan
 from ringrift.ops.match_store import load_parts, save_result
 from ringrift.registry import ModelRegistry
-from ringrift.train.stats.results import ResultsError, append_raw, read_raw, summarise
+from ringrift.stats.results import ResultsError, append_raw, read_raw, summarise
 from ringrift.wire.job import EvaluationDone, Weights
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")

@@ -16,7 +16,7 @@ from ringrift.node.health.next_step import find_next_step
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
 from ringrift.present.status_report import format_full_report
-from ringrift.train.stats.scores import Score
+from ringrift.stats.scores import Score
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import StatusView
 from tests.support.node.api.views import PROCESS, FakeHistory

@@ -17,7 +17,7 @@ from ringrift.node.pipeline.training import retirement
 from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.status_report import format_full_report, format_screen
-from ringrift.train.stats.ladder import load_builtin_rating
+from ringrift.stats.ladder import load_builtin_rating
 from ringrift.tui.draw.band_chart import BandPoint, draw_band_chart
 from ringrift.tui.draw.lines import to_plain
 from ringrift.wire.views import GainView, StageAgeView, TrendView

@@ -10,7 +10,7 @@ from ringrift.node.health.next_step import find_next_step
 from ringrift.node.state import commands as c
 from ringrift.present.progress import describe_next_step, format_next_step
 from ringrift.present.status_report import format_screen
-from ringrift.train.stats.ladder import load_builtin_rating
+from ringrift.stats.ladder import load_builtin_rating
 from ringrift.tui.glossary import explain_screen
 from ringrift.tui.help import build_help
 from ringrift.wire.views import (

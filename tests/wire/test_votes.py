@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import Certificate, PanelMember, Terms
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.votes import CertificateError, sign_vote, verify_votes

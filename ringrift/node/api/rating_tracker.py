@@ -27,7 +27,7 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import list_holders
-from ringrift.train.stats.rating import RatingFit
+from ringrift.stats.rating import RatingFit
 from ringrift.wire.views import ModelsView
 
 MAX_REFRESH_INTERVAL_S = 60.0

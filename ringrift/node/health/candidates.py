@@ -11,7 +11,7 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.fixed_length import run_test
+from ringrift.stats.fixed_length import run_test
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView
 

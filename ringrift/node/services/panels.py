@@ -22,7 +22,7 @@ from ringrift.node.state.commands import CastVote, Command, ConfirmStage, Report
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Outcome
-from ringrift.train.stats.panel.promotion import vote_on_promotion
+from ringrift.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.events import GossipAncestryInvalid
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES, InvalidEventError
 from ringrift.wire.panel_reports import decode_reports, encode_report

@@ -25,8 +25,8 @@ from ringrift.node.state.work import (
     Item,
     ServedOutcome,
 )
-from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
-from ringrift.train.stats.scores import build_histogram
+from ringrift.stats.panel.evidence import collect_evidence, list_counted
+from ringrift.stats.scores import build_histogram
 from ringrift.wire.events import (
     AnyEvent,
     PanelAbandoned,

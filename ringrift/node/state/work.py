@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state.formats import LARGE_QUEUES, REPLICA_TRACKING, Actor
 from ringrift.node.state.messages import Text
-from ringrift.train.stats.scores import build_histogram
+from ringrift.stats.scores import build_histogram
 from ringrift.wire.job import (
     ConfigName,
     EvaluationDone,

@@ -3,8 +3,8 @@
 import numpy as np
 from numpy.typing import NDArray
 
+from ringrift.stats.feedback.quality import score_labels, score_search_budget
 from ringrift.train.data.dataset import Dataset
-from ringrift.train.feedback.quality import score_labels, score_search_budget
 
 _HASH_CHUNK_ROWS = 4_096
 """Positions hashed at a time, which bounds the temporary memory."""

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from ringrift.engine.kernels import position_hash
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SEAT, Moves, Row, Tables
+from ringrift.stats.scores import Histogram, Score, build_histogram, check_diversity
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.openings import (
@@ -23,7 +24,6 @@ from ringrift.train.games.openings import (
     derive_openings,
 )
 from ringrift.train.games.player import Player, Position, Savings
-from ringrift.train.stats.scores import Histogram, Score, build_histogram, check_diversity
 
 
 @dataclass(frozen=True, slots=True)

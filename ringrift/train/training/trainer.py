@@ -16,6 +16,7 @@ import torch
 from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
+from ringrift.stats.schedule import count_useful_threads
 from ringrift.train.base.artifacts import Artifact
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import Dataset
@@ -35,7 +36,6 @@ from ringrift.train.network.weights import (
     save_state,
     save_weights,
 )
-from ringrift.train.stats.schedule import count_useful_threads
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.imitation import imitate
 from ringrift.train.training.learner import (

@@ -18,7 +18,7 @@ from ringrift.node.pipeline.models import ratings
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import commands as c
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.views import ModelsView
 from tests.support.node.state.cluster import CONFIG, Ledger
 from tests.support.node.virtual_clock import VirtualClock

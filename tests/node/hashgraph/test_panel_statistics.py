@@ -20,9 +20,9 @@ from ringrift.consensus import (
     verify_certificate,
     vote_on_promotion,
 )
-from ringrift.train.stats.panel.audits import find_owner
-from ringrift.train.stats.panel.verdict import assess_evidence, pool_match
-from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
+from ringrift.stats.panel.audits import find_owner
+from ringrift.stats.panel.verdict import assess_evidence, pool_match
+from ringrift.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
 from ringrift.wire.hashgraph import MAX_PAYLOAD_BYTES
 from ringrift.wire.votes import sign_vote
 from tests.support.node.hashgraph.panel_trials import CHAMPION, KEYS, Attack, Trial, make_terms

@@ -8,7 +8,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import may_take_seat
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import EqualTimeOutcome, EvaluationWork
-from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import PanelMember, Task, Terms
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import CONFIG

@@ -7,7 +7,7 @@ from msgspec import UNSET
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_MODELS
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM
+from ringrift.stats.promotion import HEURISTIC, RANDOM
 from tests.node.pipeline.evaluation.test_evaluation import (
     PIPELINE,
     PROMOTION,

@@ -3,8 +3,8 @@
 import pytest
 
 from ringrift.node.state.formats import INDEXED_OPENINGS, NEWEST, PANELS
-from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.sequential import (
+from ringrift.stats.panel.verdict import assess_evidence
+from ringrift.stats.sequential import (
     LARGE_GAIN_TEST,
 )
 from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX

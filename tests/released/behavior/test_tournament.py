@@ -12,7 +12,7 @@ from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.net.access import RequestError
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, RATING_ANCHORS, RESULT_CODES
 from ringrift.node.state.reports import ANCHORS
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
 from tests.node.pipeline.evaluation.test_tournament import (
     SETTINGS,

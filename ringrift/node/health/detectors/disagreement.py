@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from ringrift.node.health.scan import Scan
 from ringrift.node.state.models import Model
-from ringrift.train.stats.disagreement import find_dissenters
-from ringrift.train.stats.scores import Score
+from ringrift.stats.disagreement import find_dissenters
+from ringrift.stats.scores import Score
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 

@@ -12,9 +12,9 @@ from ringrift.node.pipeline.models.parents import MAX_LINEAGE_MODELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import list_holders
-from ringrift.train.feedback.regression import flag_regressions
-from ringrift.train.stats.promotion import expected_win_rate
-from ringrift.train.stats.scores import Score
+from ringrift.stats.feedback.regression import flag_regressions
+from ringrift.stats.promotion import expected_win_rate
+from ringrift.stats.scores import Score
 from ringrift.wire.problems import kinds
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FixStep, ProblemView

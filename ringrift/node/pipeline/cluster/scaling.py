@@ -19,7 +19,7 @@ from ringrift.node.pipeline.shared import BEST_FIRST_COST, scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, TrainingWork
-from ringrift.train.stats.schedule import MAX_SAMPLES_PER_GAME, SAMPLES_PER_THREAD, long_game_factor
+from ringrift.stats.schedule import MAX_SAMPLES_PER_GAME, SAMPLES_PER_THREAD, long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
 BASE_DECISIONS_PER_S: Final = 1_200.0

@@ -42,7 +42,7 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.work import MAX_PENDING
-from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 NAME = "evaluation"

@@ -22,7 +22,7 @@ from ringrift.node.state.members import Member
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 RECENT_S: Final = 600.0

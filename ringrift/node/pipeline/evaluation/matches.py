@@ -1,6 +1,6 @@
 """Build the work items and verdicts that both sources of evidence share.
 
-`ringrift.train.stats.promotion` provides the statistics. Its results are stored in the commands, so
+`ringrift.stats.promotion` provides the statistics. Its results are stored in the commands, so
 the reasons for every verdict remain available.
 """
 
@@ -21,8 +21,8 @@ from ringrift.node.state.work import (
     EvaluationWork,
     Item,
 )
+from ringrift.stats import promotion as rules
 from ringrift.train.base.boards import is_large_board
-from ringrift.train.stats import promotion as rules
 from ringrift.wire.actions import TitleName
 from ringrift.wire.presets import estimate_serving_cost
 

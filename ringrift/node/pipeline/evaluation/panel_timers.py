@@ -7,7 +7,7 @@ from ringrift.node.pipeline.cluster.expiry import TimeoutTracker
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.state import ClusterState
-from ringrift.train.stats.panel.evidence import count_assumed_liars
+from ringrift.stats.panel.evidence import count_assumed_liars
 
 Wait = Literal["quorum", "stage", "stragglers", "agreement", "vote"]
 """What a panel is waiting for.

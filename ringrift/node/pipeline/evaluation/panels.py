@@ -1,7 +1,7 @@
 """Lead a candidate's evaluation panel from its first stage to a verdict.
 
 The leader chooses the members and stages and queues the tasks, but cannot choose the results: those
-are agreed by the members. `ringrift.train.stats.panel` provides the statistics.
+are agreed by the members. `ringrift.stats.panel` provides the statistics.
 """
 
 import random
@@ -28,12 +28,12 @@ from ringrift.node.state.apply_panels import may_take_seat
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.work import EqualTime
-from ringrift.train.stats.panel.audits import Finding, list_findings
-from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
-from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
+from ringrift.stats.panel.audits import Finding, list_findings
+from ringrift.stats.panel.evidence import collect_evidence
+from ringrift.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
+from ringrift.stats.panel.verdict import assess_evidence
+from ringrift.stats.promotion import HEURISTIC
+from ringrift.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
 from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,

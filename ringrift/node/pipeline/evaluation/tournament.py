@@ -32,9 +32,9 @@ from ringrift.node.state.work import (
     EqualTimeOutcome,
     EvaluationWork,
 )
-from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
-from ringrift.train.stats.promotion import HEURISTIC, expected_win_rate
-from ringrift.train.stats.rating import ELO_PER_NAT, Rating
+from ringrift.stats.ladder import find_nearest_anchor, load_ladder
+from ringrift.stats.promotion import HEURISTIC, expected_win_rate
+from ringrift.stats.rating import ELO_PER_NAT, Rating
 from ringrift.wire.views import ModelsView, RatingView
 
 NAME = "rating-matches"

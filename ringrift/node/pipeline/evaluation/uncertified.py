@@ -26,10 +26,10 @@ from ringrift.node.state.commands import AddWork, Command, ReleaseWork
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import MIN_MATCH_OPENINGS, EvaluationOutcome, EvaluationWork
-from ringrift.train.stats import promotion as rules
-from ringrift.train.stats.fixed_length import FixedLengthResult, run_confirmation, run_test
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM
-from ringrift.train.stats.scores import Score
+from ringrift.stats import promotion as rules
+from ringrift.stats.fixed_length import FixedLengthResult, run_confirmation, run_test
+from ringrift.stats.promotion import HEURISTIC, RANDOM
+from ringrift.stats.scores import Score
 
 CHUNK_OPENINGS: Final = 20
 """A test can end after each chunk. Smaller ones would spend more of their time starting jobs."""

@@ -11,7 +11,7 @@ from typing import Final
 from ringrift.node.pipeline.cluster.tracks import iter_track, list_training_items
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TrainingOutcome, TrainingWork
-from ringrift.train.feedback.boosts import (
+from ringrift.stats.feedback.boosts import (
     LOSS_BASELINE_JOBS,
     accumulate_anomalies,
     damp_learning_rate,

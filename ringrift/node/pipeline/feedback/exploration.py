@@ -14,9 +14,9 @@ from ringrift.node.pipeline.feedback.anomalies import LossHistory
 from ringrift.node.pipeline.feedback.quality import QualityEstimate
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.train.feedback.boosts import SEVERITY_BOOSTS, decay_boost
-from ringrift.train.feedback.curriculum import required_exploration_boost
-from ringrift.train.feedback.regression import grade_regression
+from ringrift.stats.feedback.boosts import SEVERITY_BOOSTS, decay_boost
+from ringrift.stats.feedback.curriculum import required_exploration_boost
+from ringrift.stats.feedback.regression import grade_regression
 
 RECENT_CHALLENGERS: Final = 4
 """Number of matches against the champion within which a regression's boost decays completely."""

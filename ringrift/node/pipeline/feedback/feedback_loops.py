@@ -24,8 +24,8 @@ from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.train.feedback.boosts import MAX_BOOST
-from ringrift.train.feedback.curriculum import (
+from ringrift.stats.feedback.boosts import MAX_BOOST
+from ringrift.stats.feedback.curriculum import (
     MAX_WEIGHT,
     CurriculumState,
     after_failure,
@@ -33,9 +33,9 @@ from ringrift.train.feedback.curriculum import (
     after_propagation,
     transfer_share,
 )
-from ringrift.train.feedback.shares import PACE_FACTORS
-from ringrift.train.stats.scores import NORMAL_95, Score, confidence_interval
-from ringrift.train.stats.velocity import Snapshot, pace, velocity
+from ringrift.stats.feedback.shares import PACE_FACTORS
+from ringrift.stats.scores import NORMAL_95, Score, confidence_interval
+from ringrift.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.views import ADOPTED, FEEDBACK_SETTING, FeedbackView, ModelView
 from ringrift.wire.views.learning import Adjustment
 

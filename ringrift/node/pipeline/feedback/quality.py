@@ -20,11 +20,11 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK
-from ringrift.train.feedback import clamp
-from ringrift.train.feedback.boosts import QUALITY_BOOST, decay_boost
-from ringrift.train.feedback.curriculum import select_intensity
-from ringrift.train.feedback.quality import quality_gate, score_labels, score_search_budget
-from ringrift.train.stats.scores import NORMAL_95, Score, confidence_interval
+from ringrift.stats.feedback import clamp
+from ringrift.stats.feedback.boosts import QUALITY_BOOST, decay_boost
+from ringrift.stats.feedback.curriculum import select_intensity
+from ringrift.stats.feedback.quality import quality_gate, score_labels, score_search_budget
+from ringrift.stats.scores import NORMAL_95, Score, confidence_interval
 
 MIN_SCORED_GAMES: Final = 100
 """Number of games that a configuration needs before its data is scored."""

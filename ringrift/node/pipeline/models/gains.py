@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from ringrift.train.stats.curve import MAX_POINTS, Estimate
-from ringrift.train.stats.rating import RatingFit
+from ringrift.stats.curve import MAX_POINTS, Estimate
+from ringrift.stats.rating import RatingFit
 from ringrift.wire.views import MeasuredGainView, ModelView
 
 

@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import Panel
-from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.scores import Score
+from ringrift.stats.panel.evidence import collect_evidence
+from ringrift.stats.promotion import HEURISTIC
+from ringrift.stats.scores import Score
 from ringrift.wire.panels import Evidence, Vote, compute_quorum
 from ringrift.wire.views import PanelMemberView, PanelPhase, PanelView
 

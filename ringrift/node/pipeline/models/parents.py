@@ -23,7 +23,7 @@ from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION
 from ringrift.node.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK
-from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
+from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import find_preset
 

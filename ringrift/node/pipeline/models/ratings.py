@@ -1,7 +1,7 @@
 """Compute Elo ratings from the recorded matches.
 
 Ratings are never stored. Each configuration has its own scale, fixed by the heuristic baseline and
-the anchors above it (`train.stats.ladder`). Fitting thousands of models is too slow for the event
+the anchors above it (`stats.ladder`). Fitting thousands of models is too slow for the event
 loop, so it runs in a thread on an immutable copy of the registry, and is cached while the matches
 are unchanged.
 """
@@ -35,11 +35,11 @@ from ringrift.node.state.work import (
     ServedOutcome,
     TrainingOutcome,
 )
-from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
-from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import Match, RatingFit
-from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
-from ringrift.train.stats.selection import estimate_jointly, scale_lead
+from ringrift.stats.ladder import HEURISTIC_ELO, load_ladder
+from ringrift.stats.promotion import HEURISTIC
+from ringrift.stats.rating import Match, RatingFit
+from ringrift.stats.scores import Score, check_diversity, confidence_interval
+from ringrift.stats.selection import estimate_jointly, scale_lead
 from ringrift.wire.views import (
     EvaluatorView,
     MatchView,

@@ -11,7 +11,7 @@ from typing import Final
 from ringrift.node.pipeline.models.ratings import ANCHOR, ANCHOR_ELO
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import RATING_PREFIX, SourceElo
-from ringrift.train.stats.scores import Histogram
+from ringrift.stats.scores import Histogram
 
 UNRATED_ELO: Final = 400
 """The rating that gets the lowest sample weight."""

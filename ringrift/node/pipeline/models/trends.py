@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ringrift.builtin.history import count_builtin_games
 from ringrift.node.pipeline.models.gains import find_latest_gain, find_starting_model, measure_leads
-from ringrift.train.stats.curve import (
+from ringrift.stats.curve import (
     Checkpoint,
     Estimate,
     Slope,
@@ -17,8 +17,8 @@ from ringrift.train.stats.curve import (
     smooth_leads,
     smooth_ratings,
 )
-from ringrift.train.stats.ladder import load_builtin_rating
-from ringrift.train.stats.rating import RatingFit
+from ringrift.stats.ladder import load_builtin_rating
+from ringrift.stats.rating import RatingFit
 from ringrift.wire.views import GainView, ModelView, RatingView, TrendView
 
 MAX_COMPARED_CHAMPIONS: Final = 200

@@ -1,7 +1,7 @@
 """Divide self-play among game configurations according to demand and recent usage.
 
 Shares are fractions of compute time rather than of games, because games on large boards cost much
-more. This module collects the inputs for the formula in `train.feedback.shares`.
+more. This module collects the inputs for the formula in `stats.feedback.shares`.
 """
 
 import math
@@ -36,7 +36,7 @@ from ringrift.node.pipeline.training.training_jobs import (
 from ringrift.node.runtime.settings import PipelineSettings, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
-from ringrift.train.feedback.shares import AllocationInputs, factors, selfplay_shares
+from ringrift.stats.feedback.shares import AllocationInputs, factors, selfplay_shares
 from ringrift.wire.views import ArchitectureView, FeedbackView, ModelsView, RatingView, ShareView
 
 STALE_RATINGS_S: Final = 90.0

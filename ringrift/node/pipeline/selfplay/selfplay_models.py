@@ -20,8 +20,8 @@ from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligib
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import MAIN_TRACK, EvaluationOutcome
-from ringrift.train.stats.promotion import RANDOM, is_eligible_for_selfplay
-from ringrift.train.stats.scores import Score
+from ringrift.stats.promotion import RANDOM, is_eligible_for_selfplay
+from ringrift.stats.scores import Score
 
 MIN_PROOF_OPENINGS = 50
 """The shortest match in which an even score counts. A model 70 Elo weaker rarely reaches one."""

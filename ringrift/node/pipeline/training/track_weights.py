@@ -7,7 +7,7 @@ from typing import Final
 
 from ringrift.node.pipeline.cluster.tracks import find_champion_track, is_gpu_model, iter_track
 from ringrift.node.state.state import ClusterState
-from ringrift.train.stats.scores import Score
+from ringrift.stats.scores import Score
 
 ELO_PER_HALVING: Final = 100.0
 """A track's share halves for each gap of this size to the best track."""

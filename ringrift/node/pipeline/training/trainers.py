@@ -15,7 +15,7 @@ from ringrift.node.state.commands import AddWork
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Payload, TrainingWork
-from ringrift.train.stats.schedule import count_useful_threads, training_core_count
+from ringrift.stats.schedule import count_useful_threads, training_core_count
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 
 MIN_SPEED_FRACTION: Final = 0.6

@@ -63,7 +63,7 @@ from ringrift.node.state.work import (
     TrainingWork,
     training_track,
 )
-from ringrift.train.stats.schedule import (
+from ringrift.stats.schedule import (
     WARM_START_SAMPLES,
     training_threshold,
     window_rows,

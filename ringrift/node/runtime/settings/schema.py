@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from ringrift.base.errors import UserError
 from ringrift.base.paths import IsPath
-from ringrift.train.stats.schedule import MAX_SAMPLES_PER_GAME
+from ringrift.stats.schedule import MAX_SAMPLES_PER_GAME
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.work_kinds import WORK_KINDS, Kind

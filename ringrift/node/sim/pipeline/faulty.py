@@ -20,7 +20,7 @@ from ringrift.node.state.work import (
     Outcome,
     TrainingWork,
 )
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 
 CRASH_AFTER_S: Final = 5.0
 SLOW_FACTOR: Final = 10

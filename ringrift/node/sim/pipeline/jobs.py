@@ -20,9 +20,9 @@ from ringrift.node.state.work import (
     TransferOutcome,
     TransferWork,
 )
-from ringrift.train.stats.ladder import load_ladder
-from ringrift.train.stats.promotion import RANDOM, expected_win_rate
-from ringrift.train.stats.scores import build_histogram
+from ringrift.stats.ladder import load_ladder
+from ringrift.stats.promotion import RANDOM, expected_win_rate
+from ringrift.stats.scores import build_histogram
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.panels import TaskResult
 from ringrift.wire.presets import PARAMETERS, TRUNKS

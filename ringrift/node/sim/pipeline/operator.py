@@ -23,7 +23,7 @@ from ringrift.node.sim.pipeline.worker import Worker
 from ringrift.node.state.commands import Command, CommandError
 from ringrift.node.state.formats import KNOWN_ANSWERS
 from ringrift.node.state.work import SelfplayWork
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire import actions as a
 
 NAME: Final = "alice"

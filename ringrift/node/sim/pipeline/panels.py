@@ -11,7 +11,7 @@ from ringrift.node.sim.pipeline.faulty import ForkingWorker
 from ringrift.node.sim.pipeline.worker import Worker
 from ringrift.node.state import commands as c
 from ringrift.node.state.panels import OpenStage, Panel
-from ringrift.train.stats.panel.promotion import vote_on_promotion
+from ringrift.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.panel_reports import decode_reports, encode_report
 from ringrift.wire.panels import Results, compute_straggler_timeout_s

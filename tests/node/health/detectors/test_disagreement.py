@@ -14,7 +14,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.results import ShardKept
 from ringrift.present.model_report import format_model
 from ringrift.registry.lineage import build_export_metadata
-from ringrift.train.stats.disagreement import find_dissenters
+from ringrift.stats.disagreement import find_dissenters
 from ringrift.wire.job import GameStats, ShardQuality
 from tests.support.node.health.observations import observed
 from tests.support.node.pipeline.panels import PanelCluster

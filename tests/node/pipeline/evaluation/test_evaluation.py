@@ -14,7 +14,7 @@ from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
+from ringrift.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected
 from tests.support.node.pipeline.evaluation import (

@@ -14,8 +14,8 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
 from ringrift.present.certification import describe_basis
-from ringrift.train.stats.panel.promotion import assess_certificate
-from ringrift.train.stats.promotion import (
+from ringrift.stats.panel.promotion import assess_certificate
+from ringrift.stats.promotion import (
     HEURISTIC,
     expected_win_rate,
 )

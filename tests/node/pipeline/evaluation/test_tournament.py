@@ -24,10 +24,10 @@ from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, Refused
 from ringrift.node.state.work import Needs
+from ringrift.stats.ladder import find_nearest_anchor, load_ladder
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
-from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
-from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
 from ringrift.wire.job import EvaluationJob, Weights
 from ringrift.wire.views import ModelView

@@ -7,7 +7,7 @@ from ringrift.node.net.access import authorize_proposal
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation, AddSelfplay, AddTraining
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import CONFIG, match

@@ -16,8 +16,8 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.settings import Opponent
 from ringrift.node.state.commands import Reject
 from ringrift.node.state.models import Verdict
-from ringrift.train.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
-from ringrift.train.feedback.regression import Severity, grade_regression
+from ringrift.stats.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
+from ringrift.stats.feedback.regression import Severity, grade_regression
 from ringrift.wire.views import ProblemView
 from tests.node.health.test_problems import observed
 from tests.support.node.pipeline.feedback import (

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state.commands import CompleteWork
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.stats.promotion import HEURISTIC
 from tests.support.node.state.cluster import Ledger, match
 
 

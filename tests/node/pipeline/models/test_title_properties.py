@@ -17,7 +17,7 @@ from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_mode
 from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
-from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S
+from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S
 from ringrift.wire.actions import SetChampion
 from ringrift.wire.events import CandidateReopened
 from tests.support.node.api.operator_actions import perform

@@ -14,7 +14,7 @@ from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, bui
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
-from ringrift.train.feedback.shares import MAX_SCORE, MIN_SHARE, AllocationInputs, score
+from ringrift.stats.feedback.shares import MAX_SCORE, MIN_SHARE, AllocationInputs, score
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.views import RatingView, ShareView
 from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, shard

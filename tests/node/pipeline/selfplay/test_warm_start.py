@@ -15,8 +15,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.present import text
-from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.schedule import WARM_START_SAMPLES
+from ringrift.stats.promotion import HEURISTIC
+from ringrift.stats.schedule import WARM_START_SAMPLES
 from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, shard, training
 
 WARM = PipelineSettings(warm_start="heuristic-3")

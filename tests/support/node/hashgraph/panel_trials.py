@@ -3,12 +3,12 @@
 import random
 from dataclasses import dataclass
 
-from ringrift.train.stats.panel.audits import find_owner, list_findings
-from ringrift.train.stats.panel.evidence import collect_claims, collect_evidence
-from ringrift.train.stats.panel.plan import list_active_members, plan_stage
-from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
-from ringrift.train.stats.sequential import SMALL_GAIN_TEST
+from ringrift.stats.panel.audits import find_owner, list_findings
+from ringrift.stats.panel.evidence import collect_claims, collect_evidence
+from ringrift.stats.panel.plan import list_active_members, plan_stage
+from ringrift.stats.panel.verdict import assess_evidence
+from ringrift.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
+from ringrift.stats.sequential import SMALL_GAIN_TEST
 from ringrift.wire.job import SERVED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,

@@ -1,1 +1,0 @@
-"""Ratings, promotion tests and the training schedule. Nothing here imports PyTorch."""
