@@ -22,8 +22,9 @@ import torch
 
 from benchmarks import onnx_peer
 from benchmarks.inference import sample_positions, time_rounds
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
 from ringrift.engine.config import Config
-from ringrift.engine.jit import kernel
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.features import compute_features
 from ringrift.train.network.folding import fold_batch_norm
@@ -43,7 +44,6 @@ from ringrift.train.network.int8_products import (
     select_instruction_set,
 )
 from ringrift.train.network.tile import aligned_zeros, select_tile, tile_width
-from ringrift.train.network.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
 from ringrift.train.search.tree import WIN_SHARE
 
 CHUNKS = {1: (1,), 64: (64, 8)}

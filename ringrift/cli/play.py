@@ -132,7 +132,7 @@ def _starting_up(is_interactive: bool) -> Generator[None]:
     """Report the engine's compilation, with the elapsed time if a person is waiting."""
     if is_interactive:
         gc.disable()  # Imports leave little garbage. The screen enables it again.
-    from ringrift.engine.jit import has_cached_kernels
+    from ringrift.engine.compiler.jit import has_cached_kernels
     from ringrift.ops.models import announce_compilation
     from ringrift.ops.play import compile_moves
 

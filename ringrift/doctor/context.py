@@ -13,6 +13,7 @@ import msgspec
 import psutil
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.caches import CacheError, build_cache_environment
 from ringrift.client import Client, ClientError, NotRunningError, Remote
 from ringrift.doctor.check import (
     Finding,
@@ -24,7 +25,6 @@ from ringrift.doctor.check import (
     skipped,
 )
 from ringrift.doctor.engine import COMPILING_CHECKS, EngineReport, probe_engine
-from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
 from ringrift.location.join_addresses import load_join_addresses
 from ringrift.location.paths import PathError

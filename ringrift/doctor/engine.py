@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.caches import CacheError, build_cache_environment
 from ringrift.base.format import plural
 from ringrift.doctor.check import (
     Finding,
@@ -18,8 +19,7 @@ from ringrift.doctor.check import (
     skipped,
     warning,
 )
-from ringrift.engine.caches import CacheError, build_cache_environment
-from ringrift.engine.kernel_cache import discard_file
+from ringrift.engine.compiler.kernel_cache import discard_file
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.wire.decoding import convert
 
@@ -35,7 +35,7 @@ GOLDEN = Path(__file__).with_name("golden.jsonl")
 # The games are not replayed from a damaged cache, because that would repair it without `--fix`.
 PROBE_SCRIPT = """
 import gc, json, pathlib, sys, time
-from ringrift.engine.jit import cache_root
+from ringrift.engine.compiler.jit import cache_root
 from ringrift.engine.verify import verify_file
 from ringrift.train.runner.kernel_status import GROUPS, list_damaged_files, list_missing_groups
 result = {"cache": str(cache_root()), "groups": len(GROUPS), "missing": list_missing_groups(),

@@ -10,16 +10,16 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from ringrift.base.caches import (
+    CacheError,
+    cache_directory,
+    temporary_cache_path,
+)
 from ringrift.base.format import format_size, plural
 from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.machine import detect_machine
 from ringrift.deploy.agent.software import COMPLETE
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, unknown, warning
-from ringrift.engine.caches import (
-    CacheError,
-    cache_directory,
-    temporary_cache_path,
-)
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk

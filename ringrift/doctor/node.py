@@ -8,6 +8,7 @@ from pathlib import Path
 
 import psutil
 
+from ringrift.base.caches import can_write
 from ringrift.client import MAX_SOCKET_PATH_BYTES, node_socket_path
 from ringrift.doctor.check import (
     Finding,
@@ -20,7 +21,6 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import NOT_RUNNING
 from ringrift.doctor.permissions import plan_chmod
-from ringrift.engine.caches import can_write
 from ringrift.location.contents import is_unserved
 from ringrift.node.runtime.directory import NodePaths
 

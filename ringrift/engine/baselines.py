@@ -8,6 +8,7 @@ and heuristic-2 is either left unchanged or removed.
 from collections.abc import Callable
 from typing import Protocol
 
+from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.heuristic import (
     HEURISTIC_NAME,
@@ -17,7 +18,6 @@ from ringrift.engine.heuristic import (
     StepwisePlayer,
     TurnPlayer,
 )
-from ringrift.engine.jit import kernel
 from ringrift.engine.rng import Rng, randbelow
 from ringrift.engine.state import Moves, Row, Tables
 

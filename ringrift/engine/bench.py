@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.config import Config
-from ringrift.engine.jit import kernel
 from ringrift.engine.kernels import (
     apply_move,
     choose,

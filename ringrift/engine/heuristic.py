@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.kernels.phases import advance, apply_move, is_over
 from ringrift.engine.kernels.position import INCOMPLETE, choose, list_choices
 from ringrift.engine.kernels.symmetry import position_hash

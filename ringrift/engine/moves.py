@@ -23,7 +23,7 @@ The following choices are parts of a recovery, not complete moves (see `kernels.
 | EXTRACT | extraction cell | |
 """
 
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 
 PLACE = 0
 SKIP_PLACEMENT = 1

@@ -8,7 +8,7 @@ plain ints would turn logical shifts into arithmetic shifts.
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.jit import kernel
 
 Rng = NDArray[np.uint64]
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 def announce_compilation(reporter: Reporter) -> None:
     """Explain the delay if the game engine's kernels are not cached yet."""
-    from ringrift.engine.jit import has_cached_kernels
+    from ringrift.engine.compiler.jit import has_cached_kernels
 
     if not has_cached_kernels():
         reporter.note("Compiling the game engine (first run only).")

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.kernels import choose, new_scratch, next_choice_for_move
 from ringrift.engine.moves import KIND_MASK, RECOVERY_KINDS, SWAP_SIDES
 from ringrift.engine.notation import format_move

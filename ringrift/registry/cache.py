@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ringrift.base.bounded import GIB
-from ringrift.engine.caches import CACHE_HOME_VARIABLE, CacheError, cache_directory
+from ringrift.base.caches import CACHE_HOME_VARIABLE, CacheError, cache_directory
 from ringrift.node.data.blobs import BlobError, verify_file
 from ringrift.registry.errors import ModelUnavailableError
 from ringrift.train.base.artifacts import write_file

@@ -20,8 +20,8 @@ import pytest
 
 from benchmarks.experiments.curves import CurveRun
 from ringrift import Config, WeightsInfo, initial_network, save_weights
+from ringrift.base.caches import cache_directory
 from ringrift.cli.main import build_parser
-from ringrift.engine.caches import cache_directory
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.wire.actions import ActionRequest
 from ringrift.wire.views.curves import build_curve

@@ -22,8 +22,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from ringrift.base.caches import cache_directory
 from ringrift.client import Client, ClientError
-from ringrift.engine.caches import cache_directory
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from ringrift.base.caches import CacheError
 from ringrift.deploy.agent.builds import Machine
 from ringrift.doctor import engine, machine
 from ringrift.doctor.check import Check, Finding, Installation, ScriptError, run_script
@@ -27,7 +28,6 @@ from ringrift.doctor.machine import (
 from ringrift.doctor.node import check_directory
 from ringrift.doctor.report import format_report
 from ringrift.doctor.runner import all_passed, run_and_repair, run_checks
-from ringrift.engine.caches import CacheError
 from ringrift.node.runtime.disk_space import DiskSpace
 from ringrift.train.runner import kernel_status, precompile
 from tests.support.doctor_site import ENGINE_REPORT, TORCH_RESULT

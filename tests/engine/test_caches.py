@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.caches import (
+from ringrift.base.caches import (
     CacheError,
     build_cache_environment,
     cache_directory,

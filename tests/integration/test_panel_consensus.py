@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.caches import cache_directory
+from ringrift.base.caches import cache_directory
 from ringrift.engine.config import Config
 from ringrift.node.state.models import Verdict
 from ringrift.train.base.model_export import inspect_model_file

@@ -8,7 +8,7 @@ plain ints would turn logical shifts into arithmetic shifts.
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.state import (
     CELLS,
     COLLAPSED,

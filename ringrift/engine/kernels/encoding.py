@@ -46,7 +46,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine import moves
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.kernels.position import list_choices, slide_direction, slide_start
 from ringrift.engine.kernels.symmetry import Symmetries, transform_choice, transform_row
 from ringrift.engine.moves import field_a, field_b, field_c, field_d, move_kind

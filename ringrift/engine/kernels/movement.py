@@ -4,7 +4,7 @@ A seat that has markers and buried rings but controls no stack can recover by sl
 """
 
 from ringrift.engine import moves
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.kernels.board import (
     clear_marker,
     collapse,

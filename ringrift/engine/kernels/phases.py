@@ -4,7 +4,7 @@ Victory checks, the last-player-standing counter and seat rotation run between t
 """
 
 from ringrift.engine import moves
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.kernels.board import eliminate_cap, eliminate_top, extract_bottommost, push_top
 from ringrift.engine.kernels.movement import (
     apply_recovery,

@@ -7,7 +7,7 @@ are a single choice.
 """
 
 from ringrift.engine import moves
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.kernels.movement import (
     can_recover,
     find_run_after_slide,

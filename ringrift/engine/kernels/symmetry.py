@@ -15,8 +15,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine import moves
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.config import Config
-from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels.movement import find_run_after_slide
 from ringrift.engine.kernels.position import slide_direction, slide_start
 from ringrift.engine.kernels.territory import fill_region

@@ -7,7 +7,7 @@ of one color.
 import numpy as np
 
 from ringrift.engine import moves
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.kernels.board import (
     ONE,
     ZERO,

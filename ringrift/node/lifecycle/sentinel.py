@@ -25,9 +25,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ringrift.base.caches import CacheError, build_cache_environment
 from ringrift.base.privacy import private_by_default
 from ringrift.base.processes import PYTHON, existing_cwd
-from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
 from ringrift.node.api.probes import build_probe_response
 from ringrift.node.api.routes import build_app

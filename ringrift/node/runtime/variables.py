@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping
 
-from ringrift.engine.compiler_mode import STOCK_NUMBA_VARIABLE, uses_stock_numba
+from ringrift.engine.compiler.mode import STOCK_NUMBA_VARIABLE, uses_stock_numba
 from ringrift.node.runtime.legacy_variables import find_replacement
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.wire.setting_names import DuplicateSettingError, display_field

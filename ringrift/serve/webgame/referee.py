@@ -4,7 +4,7 @@ import logging
 from enum import IntEnum, auto
 
 from ringrift.engine import moves
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.kernels import new_scratch
 from ringrift.engine.moves import KIND_MASK
 from ringrift.engine.notation import format_move, parse_move

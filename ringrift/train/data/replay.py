@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.kernels import (
     INCOMPLETE,
     apply_move,

@@ -26,8 +26,8 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
+from ringrift.engine.compiler.jit import ENGINE_FOLDER, sources_digest
 from ringrift.engine.config import Config
-from ringrift.engine.jit import ENGINE_FOLDER, sources_digest
 from ringrift.engine.state import empty_row, tables_for
 from ringrift.train.base.artifacts import write_file
 from ringrift.train.data.dataset import FIELDS, Dataset, DatasetError, build_dataset

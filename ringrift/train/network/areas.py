@@ -7,10 +7,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import inline_kernel, kernel
-from ringrift.engine.state import Tables
-from ringrift.train.network import bitboards
-from ringrift.train.network.bitboards import (
+from ringrift.engine.compiler import bitboards
+from ringrift.engine.compiler.bitboards import (
     SIDES,
     Bitboard,
     Bitboards,
@@ -23,7 +21,9 @@ from ringrift.train.network.bitboards import (
     run_ahead,
     single_like,
 )
-from ringrift.train.network.vectors import Integers
+from ringrift.engine.compiler.jit import inline_kernel, kernel
+from ringrift.engine.compiler.vectors import Integers
+from ringrift.engine.state import Tables
 
 _CACHE_BYTES = 1 << 16
 _WHOLE_SLOTS = 256

@@ -29,8 +29,20 @@ from typing import NamedTuple
 
 import numpy as np
 
+from ringrift.engine.compiler.bitboards import (
+    Bitboard,
+    contains,
+    empty_like,
+    get_wide_square,
+    lowest_square,
+    popcount,
+    remove_lowest,
+    select_by_width,
+    single_like,
+)
+from ringrift.engine.compiler.jit import clear, int64, kernel, uint64
+from ringrift.engine.compiler.vectors import Floats, Integers
 from ringrift.engine.config import Config
-from ringrift.engine.jit import clear, int64, kernel, uint64
 from ringrift.engine.state import (
     CAPTURE,
     CHAIN_CAPTURE,
@@ -44,24 +56,12 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.network import turns
-from ringrift.train.network.bitboards import (
-    Bitboard,
-    contains,
-    empty_like,
-    get_wide_square,
-    lowest_square,
-    popcount,
-    remove_lowest,
-    select_by_width,
-    single_like,
-)
 from ringrift.train.network.stack_search import (
     explore_new_stacks,
     explore_stack,
     prepare_new_stacks,
 )
 from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
-from ringrift.train.network.vectors import Floats, Integers
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
 KINDS = 4

@@ -12,8 +12,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ringrift.engine.by_address import pin
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.by_address import pin
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import Floats, Integers, Tile
 from ringrift.train.network.architecture import Architecture
 from ringrift.train.network.features import (
     CELL_FEATURES,
@@ -42,7 +43,6 @@ from ringrift.train.network.network import Network, Outputs
 from ringrift.train.network.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
 from ringrift.train.network.tile import MAX_LANES, RELU, aligned_empty, select_tile
 from ringrift.train.network.turns import WINS
-from ringrift.train.network.vectors import Floats, Integers, Tile
 from ringrift.train.network.winograd import POINTS, build_patches
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 

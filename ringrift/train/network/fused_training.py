@@ -12,7 +12,7 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.train.network.features import compute_features
 from ringrift.train.network.flat_state import FlatState
 from ringrift.train.network.fused import can_fuse, is_small

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
+from ringrift.engine.compiler.vectors import Integers
 from ringrift.train.network.folding import FoldedLinear, apply_residual_and_relu
 from ringrift.train.network.network import Network
 from ringrift.train.network.tile import (
@@ -20,7 +21,6 @@ from ringrift.train.network.tile import (
     select_tile,
     split_into_strips,
 )
-from ringrift.train.network.vectors import Integers
 from ringrift.train.network.winograd import (
     build_patches,
     build_weight_transform,

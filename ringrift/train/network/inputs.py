@@ -9,6 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ringrift.engine.compiler.vectors import Floats
 from ringrift.engine.state import Tables
 from ringrift.train.network.features import (
     CELL_FEATURES,
@@ -16,7 +17,6 @@ from ringrift.train.network.features import (
     compute_features,
     lookahead_size,
 )
-from ringrift.train.network.vectors import Floats
 
 
 def _list_section_sizes(t: Tables) -> list[int]:

@@ -14,7 +14,17 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import (
+    Array,
+    Emitter,
+    Floats,
+    Integers,
+    Scalar,
+    Tile,
+    ir,
+    simd_intrinsic,
+)
 from ringrift.train.network.int8_products import (
     GROUP_CHANNELS,
     GROUP_QUADS,
@@ -25,16 +35,6 @@ from ringrift.train.network.int8_products import (
     TileSums,
 )
 from ringrift.train.network.tile import aligned_copy, aligned_zeros, max_rows, tile_width
-from ringrift.train.network.vectors import (
-    Array,
-    Emitter,
-    Floats,
-    Integers,
-    Scalar,
-    Tile,
-    ir,
-    simd_intrinsic,
-)
 
 Bytes = NDArray[np.int8]
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from functools import partial, reduce
 from typing import Any, Final
 
-from ringrift.engine.jit import TARGET_FEATURES
-from ringrift.train.network.vectors import Array, Emitter, Vector, cgutils, ir
+from ringrift.engine.compiler.jit import TARGET_FEATURES
+from ringrift.engine.compiler.vectors import Array, Emitter, Vector, cgutils, ir
 
 QUAD: Final = 4
 GROUP_QUADS: Final = 4

@@ -9,11 +9,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel
-from ringrift.train.network.tile import emit_multiply, view_strips
-from ringrift.train.network.training_buffers import Activations, Weights
-from ringrift.train.network.training_kernels import Arrays, on_board
-from ringrift.train.network.vectors import (
+from ringrift.engine.compiler.jit import int64, kernel
+from ringrift.engine.compiler.vectors import (
     Accumulator,
     Array,
     Emitter,
@@ -25,6 +22,9 @@ from ringrift.train.network.vectors import (
     Vector,
     simd_intrinsic,
 )
+from ringrift.train.network.tile import emit_multiply, view_strips
+from ringrift.train.network.training_buffers import Activations, Weights
+from ringrift.train.network.training_kernels import Arrays, on_board
 
 LOSSES = _POLICY, _WINS, _RANKS, _OWNER, _ELIMINATIONS = range(5)
 """The order of the losses, which is that of `learner.TERMS`."""

@@ -8,9 +8,9 @@ Nearly all steps end the turn without a line or a claim. They are scored from a 
 only the others need `score_turn_end`. The result for each variant equals that of `wide_search`.
 """
 
-from ringrift.engine.jit import inline_kernel, int64, kernel, uint64
+from ringrift.engine.compiler.bitboards import lowest_square, popcount, remove_lowest
+from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
 from ringrift.train.network.areas import stays_whole
-from ringrift.train.network.bitboards import lowest_square, popcount, remove_lowest
 from ringrift.train.network.plain_moves import score_plain_moves
 from ringrift.train.network.rays import (
     MAX_DISTANCE,

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from numpy import float64
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import Emitter, Floats, Scalar, Tile, simd_intrinsic
 from ringrift.train.network.linear_kernels import apply_linear, backpropagate_linear
 from ringrift.train.network.tile import LINEAR, RELU
 from ringrift.train.network.training_buffers import Activations, Weights
 from ringrift.train.network.training_kernels import Arrays, cell_share
-from ringrift.train.network.vectors import Emitter, Floats, Scalar, Tile, simd_intrinsic
 
 _MEAN, _INVERSE_STD, _SCALE, _SHIFT, _SLOPE, _OFFSET = range(6)
 """Rows of `statistics`. The raw gradient is scale * gradient + slope * raw + offset."""

@@ -4,9 +4,9 @@ Over half of the search's steps are such moves. Few of them can form a line or a
 gains of the others follow from the markers on the stack's rays.
 """
 
-from ringrift.engine.jit import int64, kernel, uint64
+from ringrift.engine.compiler.bitboards import lowest_square, popcount, remove_lowest
+from ringrift.engine.compiler.jit import int64, kernel, uint64
 from ringrift.train.network.areas import may_cut
-from ringrift.train.network.bitboards import lowest_square, popcount, remove_lowest
 from ringrift.train.network.rays import count_longest_span, cut_rays
 from ringrift.train.network.turns import (
     CELL,

@@ -10,9 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import inline_kernel, int64, kernel
-from ringrift.engine.state import Tables
-from ringrift.train.network.bitboards import (
+from ringrift.engine.compiler.bitboards import (
     SIDES,
     build_dilation_table,
     is_wide,
@@ -20,7 +18,9 @@ from ringrift.train.network.bitboards import (
     popcount,
     remove_lowest,
 )
-from ringrift.train.network.vectors import Integers
+from ringrift.engine.compiler.jit import inline_kernel, int64, kernel
+from ringrift.engine.compiler.vectors import Integers
+from ringrift.engine.state import Tables
 
 MAX_DISTANCE = 8
 """The length of the longest ray."""

@@ -11,20 +11,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel
-from ringrift.engine.state import Tables
-from ringrift.train.network.bitboards import lowest_square, remove_lowest
-from ringrift.train.network.features import CELL_FEATURES, CUT_OFF
-from ringrift.train.network.tile import (
-    LINEAR,
-    aligned_copy,
-    aligned_zeros,
-    emit_add_multiple,
-    multiply_vector,
-    sum_rows,
-)
-from ringrift.train.network.turns import GAINS, POSSIBLE
-from ringrift.train.network.vectors import (
+from ringrift.engine.compiler.bitboards import lowest_square, remove_lowest
+from ringrift.engine.compiler.jit import int64, kernel
+from ringrift.engine.compiler.vectors import (
     Accumulator,
     Array,
     Emitter,
@@ -35,6 +24,17 @@ from ringrift.train.network.vectors import (
     Tile,
     simd_intrinsic,
 )
+from ringrift.engine.state import Tables
+from ringrift.train.network.features import CELL_FEATURES, CUT_OFF
+from ringrift.train.network.tile import (
+    LINEAR,
+    aligned_copy,
+    aligned_zeros,
+    emit_add_multiple,
+    multiply_vector,
+    sum_rows,
+)
+from ringrift.train.network.turns import GAINS, POSSIBLE
 
 _MASK_BITS = 16
 _WORD_BITS = 64

@@ -1,13 +1,14 @@
 """Explore the rest of a turn for one stack, with the search that suits the board (see `turns`)."""
 
-from ringrift.engine.jit import int64, kernel
-from ringrift.train.network.bitboards import (
+from ringrift.engine.compiler.bitboards import (
     Bitboard,
     lowest_square,
     remove_lowest,
     select_by_width,
     single_like,
 )
+from ringrift.engine.compiler.jit import int64, kernel
+from ringrift.engine.compiler.vectors import Integers
 from ringrift.train.network.narrow_search import FIRST_LANDING_ROW, search_variants
 from ringrift.train.network.plain_moves import find_sharp_markers
 from ringrift.train.network.turns import (
@@ -26,7 +27,6 @@ from ringrift.train.network.turns import (
     count_for_mover,
     merge_result,
 )
-from ringrift.train.network.vectors import Integers
 from ringrift.train.network.wide_search import score_remote_stack, search_stack
 
 

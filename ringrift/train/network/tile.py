@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from ringrift.train.network.vectors import (
+from ringrift.engine.compiler.vectors import (
     Accumulator,
     Array,
     Emitter,

@@ -12,7 +12,8 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
+from ringrift.engine.compiler.vectors import CACHE_LINE_FLOATS, Floats, Integers
 from ringrift.train.network.flat_state import FlatState
 from ringrift.train.network.fused_weights import list_policy_terms
 from ringrift.train.network.layers import BoardConvolution, ResidualBlock
@@ -24,7 +25,6 @@ from ringrift.train.network.tile import (
     select_tile,
     tile_width,
 )
-from ringrift.train.network.vectors import CACHE_LINE_FLOATS, Floats, Integers
 from ringrift.train.network.winograd import (
     CHUNK_PATCHES,
     POINTS,

@@ -13,12 +13,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ringrift.engine.jit import kernel
-from ringrift.train.network.features import CELL_FEATURES
-from ringrift.train.network.sparse_stem import PLANES_PER_OUTPUT
-from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
-from ringrift.train.network.training_buffers import Activations, Layers, Workspace
-from ringrift.train.network.vectors import (
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import (
     Accumulator,
     Array,
     Emitter,
@@ -28,6 +24,10 @@ from ringrift.train.network.vectors import (
     Vector,
     simd_intrinsic,
 )
+from ringrift.train.network.features import CELL_FEATURES
+from ringrift.train.network.sparse_stem import PLANES_PER_OUTPUT
+from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
+from ringrift.train.network.training_buffers import Activations, Layers, Workspace
 from ringrift.train.network.winograd import (
     POINTS,
     emit_from_points,

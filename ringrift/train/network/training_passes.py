@@ -7,14 +7,14 @@ A pass consists of *stages*, each of which ends with the `sums` that a batch nor
 share a batch run one stage at a time, and add up their `sums` in between.
 """
 
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import Floats, Tile
 from ringrift.train.network import norm_kernels as norms
 from ringrift.train.network import training_kernels as kernels
 from ringrift.train.network.linear_kernels import apply_linear, backpropagate_linear
 from ringrift.train.network.sparse_stem import SparseStem, add_stem_gradients
 from ringrift.train.network.tile import LINEAR, RELU
 from ringrift.train.network.training_buffers import Activations, Indices, Weights, Workspace
-from ringrift.train.network.vectors import Floats, Tile
 
 
 @kernel

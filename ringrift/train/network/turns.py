@@ -16,20 +16,8 @@ from typing import NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.config import Config
-from ringrift.engine.jit import inline_kernel, int64, kernel, uint64
-from ringrift.engine.state import Tables, tables_for
-from ringrift.train.network import bitboards
-from ringrift.train.network.areas import (
-    Areas,
-    find_equivalent,
-    find_first_area,
-    find_whole_slot,
-    flood_fill,
-    may_cut,
-    new_areas,
-)
-from ringrift.train.network.bitboards import (
+from ringrift.engine.compiler import bitboards
+from ringrift.engine.compiler.bitboards import (
     CORNERS,
     SIDES,
     Bitboard,
@@ -44,8 +32,20 @@ from ringrift.train.network.bitboards import (
     select_by_width,
     single_like,
 )
+from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
+from ringrift.engine.compiler.vectors import Integers
+from ringrift.engine.config import Config
+from ringrift.engine.state import Tables, tables_for
+from ringrift.train.network.areas import (
+    Areas,
+    find_equivalent,
+    find_first_area,
+    find_whole_slot,
+    flood_fill,
+    may_cut,
+    new_areas,
+)
 from ringrift.train.network.rays import Rays, build_rays, count_longest_span
-from ringrift.train.network.vectors import Integers
 
 MAX_CELLS = 512
 MAX_STEPS = 96

@@ -4,9 +4,7 @@ Nearly all steps end the turn without a line or a claim, so each step tracks whe
 one. Only those steps need `score_turn_end`.
 """
 
-from ringrift.engine.jit import inline_kernel, int64, kernel, uint64
-from ringrift.train.network.areas import may_cut, stays_whole
-from ringrift.train.network.bitboards import (
+from ringrift.engine.compiler.bitboards import (
     Bitboard,
     contains,
     empty_like,
@@ -16,6 +14,9 @@ from ringrift.train.network.bitboards import (
     remove_lowest,
     single_like,
 )
+from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
+from ringrift.engine.compiler.vectors import Integers
+from ringrift.train.network.areas import may_cut, stays_whole
 from ringrift.train.network.turns import (
     BLOCKED,
     CELL,
@@ -57,7 +58,6 @@ from ringrift.train.network.turns import (
     merge_result,
     score_turn_end,
 )
-from ringrift.train.network.vectors import Integers
 
 
 @kernel

@@ -13,9 +13,8 @@ from itertools import product
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import kernel
-from ringrift.train.network.tile import multiply
-from ringrift.train.network.vectors import (
+from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.vectors import (
     Array,
     Emitter,
     Floats,
@@ -25,6 +24,7 @@ from ringrift.train.network.vectors import (
     Vector,
     simd_intrinsic,
 )
+from ringrift.train.network.tile import multiply
 
 _MAGNITUDES = {6: (5 / 8, 3 / 2), 7: (1 / 4, 7 / 8, 7 / 4)}
 """The positive interpolation points by side. Small integers would give more rounding error.

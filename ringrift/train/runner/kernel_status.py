@@ -4,7 +4,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from ringrift.engine.jit import (
+from ringrift.engine.compiler.jit import (
     COMPILER,
     ENGINE_FOLDER,
     KERNEL_PACKAGES,
@@ -13,7 +13,7 @@ from ringrift.engine.jit import (
     cache_roots,
     sources_digest,
 )
-from ringrift.engine.kernel_cache import is_damaged
+from ringrift.engine.compiler.kernel_cache import is_damaged
 
 _KERNEL_FOLDERS = (ENGINE_FOLDER, *KERNEL_PACKAGES)
 

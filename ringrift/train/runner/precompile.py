@@ -23,8 +23,8 @@ import torch
 from numpy.typing import NDArray
 
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME
-from ringrift.engine.config import Config
-from ringrift.engine.jit import (
+from ringrift.engine.compiler.bitboards import is_wide
+from ringrift.engine.compiler.jit import (
     COMPILER,
     ENGINE_FOLDER,
     KERNEL_PACKAGES,
@@ -32,7 +32,8 @@ from ringrift.engine.jit import (
     cache_roots,
     sources_digest,
 )
-from ringrift.engine.kernel_cache import warn_unwritable
+from ringrift.engine.compiler.kernel_cache import warn_unwritable
+from ringrift.engine.config import Config
 from ringrift.engine.kernels import (
     choose,
     has_real_action,
@@ -60,7 +61,6 @@ from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
 from ringrift.train.inference.kernels.simulations import create_loop
 from ringrift.train.network import initial_network
-from ringrift.train.network.bitboards import is_wide
 from ringrift.train.network.features import (
     compute_features,
     new_lookahead_scratch,

@@ -12,7 +12,7 @@ import math
 
 import numpy as np
 
-from ringrift.engine.jit import inline_kernel, int64, kernel
+from ringrift.engine.compiler.jit import inline_kernel, int64, kernel
 from ringrift.engine.state import WINNER
 from ringrift.train.search.policy import edge_visits, proof_rank
 from ringrift.train.search.tree import ROOT, Forest, get_expanded_edge

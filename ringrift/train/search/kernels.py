@@ -14,8 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine import moves
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.config import Config
-from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels import (
     action_index,
     transform_choice,

@@ -10,7 +10,7 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.train.search.tree import ROOT, Forest, SearchScratch, get_expanded_edge
 
 # Visit offset in the value scaling (Danihelka et al. 2022, section 5).

@@ -8,7 +8,7 @@ import math
 
 import numpy as np
 
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.kernels import choose, ranking, settle
 from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.engine.state import Tables

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar, cast, get_args, runtime_checkable
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SWAP, Row, Tables
 from ringrift.train.search import kernels

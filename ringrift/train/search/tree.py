@@ -22,7 +22,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, inline_kernel, int64, kernel, uint64
+from ringrift.engine.compiler.jit import copy, inline_kernel, int64, kernel, uint64
 from ringrift.engine.kernels import (
     action_index,
     choose,

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64, kernel, uint64
+from ringrift.engine.compiler.jit import int64, kernel, uint64
 from ringrift.engine.kernels.board import (
     ONE,
     ZERO,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.kernels import position_hash
 from ringrift.engine.state import SEAT, WINNER, Row, Tables
 from ringrift.train.tactics.walk import (

@@ -8,8 +8,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.by_address import pin
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.compiler.by_address import pin
+from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.kernels import apply_move, legal_moves, position_hash
 from ringrift.engine.moves import CAPTURE_FIRST, CAPTURE_NEXT, field_a, move_kind
 from ringrift.engine.state import (

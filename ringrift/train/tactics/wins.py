@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from ringrift.engine.by_address import pin
+from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.moves import KIND_MASK, PLACE, SWAP_SIDES, encode

@@ -13,8 +13,8 @@ from collections import Counter
 
 import numpy as np
 
+from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.config import CONFIGS, Config
-from ringrift.engine.jit import int64, kernel
 from ringrift.engine.kernels import apply_move, legal_moves, new_scratch
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.notation import format_legal_moves, format_state, parse_state

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TypeVar
 
-from ringrift.engine.caches import cache_directory
+from ringrift.base.caches import cache_directory
 from tests.support.waiting import wait_until
 
 RINGRIFT = Path(sys.executable).with_name("ringrift")

@@ -22,8 +22,8 @@ from pathlib import Path
 
 import tomli_w
 
+from ringrift.base.caches import kernel_directories
 from ringrift.client import Client, ClientError
-from ringrift.engine.caches import kernel_directories
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView

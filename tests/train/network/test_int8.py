@@ -7,8 +7,8 @@ import pytest
 import torch
 
 from ringrift.builtin import ladder
+from ringrift.engine.compiler.jit import TARGET_FEATURES, numba
 from ringrift.engine.config import Config
-from ringrift.engine.jit import TARGET_FEATURES, numba
 from ringrift.engine.state import tables_for
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import int8_convolution, int8_products

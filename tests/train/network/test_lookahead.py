@@ -10,6 +10,7 @@ import torch
 
 from ringrift.engine import moves
 from ringrift.engine import state as s
+from ringrift.engine.compiler import bitboards
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import action_index, choose, list_choices, new_scratch
 from ringrift.engine.kernels.encoding import write_batch
@@ -19,7 +20,7 @@ from ringrift.train.data.replay import Referee
 from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.forward import utilities
-from ringrift.train.network import bitboards, initial_network, lookahead, turns
+from ringrift.train.network import initial_network, lookahead, turns
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.turns import GAINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights

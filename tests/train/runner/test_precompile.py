@@ -13,7 +13,7 @@ import pytest
 
 import ringrift
 from ringrift.builtin import get_model_path
-from ringrift.engine import jit
+from ringrift.engine.compiler import jit
 from ringrift.train.base.context import JobContext
 from ringrift.train.runner import precompile
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, TrainingJob, Weights

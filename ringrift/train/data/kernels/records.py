@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.compiler.jit import copy, int64, kernel
 
 Words = NDArray[np.uint16]
 Offsets = NDArray[np.int64]

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine import baselines, heuristic, jit, kernels
+from ringrift.engine import baselines, heuristic, kernels
+from ringrift.engine.compiler import jit
 from ringrift.engine.config import CONFIGS
 from ringrift.engine.state import tables_for
 from tests.support.engine.games import kernel_digest, random_game
@@ -48,7 +49,7 @@ def test_every_config_runs_the_same_compiled_code() -> None:
 @pytest.mark.extended
 def test_import_does_not_set_numba_cache_dir() -> None:
     """Subprocesses would treat the variable as a user override and recompile."""
-    code = "import os, ringrift.engine.jit; print(os.environ.get('NUMBA_CACHE_DIR'))"
+    code = "import os, ringrift.engine.compiler.jit; print(os.environ.get('NUMBA_CACHE_DIR'))"
     for chosen in ({}, {"NUMBA_CACHE_DIR": "/here"}):
         rest = {name: value for name, value in os.environ.items() if name != "NUMBA_CACHE_DIR"}
         done = subprocess.run(

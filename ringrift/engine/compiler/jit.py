@@ -18,22 +18,22 @@ from pathlib import Path
 from typing import Any, ParamSpec, TypeVar, cast, get_origin
 
 import llvmlite.binding as llvm
-import numba  # noqa: TID251
+import numba
 import numpy as np
-from numba.core import caching  # noqa: TID251
-from numba.core import config as numba_config  # noqa: TID251
-from numba.core.compiler_lock import global_compiler_lock  # noqa: TID251
-from numba.core.runtime.nrt import rtsys  # noqa: TID251
+from numba.core import caching
+from numba.core import config as numba_config
+from numba.core.compiler_lock import global_compiler_lock
+from numba.core.runtime.nrt import rtsys
 from numpy.typing import NDArray
 
+from ringrift.base.caches import CacheError, can_write, kernel_directories
 from ringrift.base.forking import hold_during_fork
-from ringrift.engine.by_address import register_by_address
-from ringrift.engine.caches import CacheError, can_write, kernel_directories
-from ringrift.engine.compiler_mode import uses_stock_numba
-from ringrift.engine.kernel_cache import KernelFiles
-from ringrift.engine.linking import Kernel, Routine, load_objects
+from ringrift.engine.compiler.by_address import register_by_address
+from ringrift.engine.compiler.kernel_cache import KernelFiles
+from ringrift.engine.compiler.linking import Kernel, Routine, load_objects
+from ringrift.engine.compiler.mode import uses_stock_numba
 
-ENGINE_FOLDER = Path(__file__).parent
+ENGINE_FOLDER = Path(__file__).parents[1]
 
 COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
 """Precompiled kernels shipped in a wheel, laid out like the cache. Absent in a checkout."""
@@ -52,10 +52,9 @@ KERNEL_PACKAGES: dict[Path, tuple[Path, ...]] = {
 NOT_COMPILED = frozenset(
     {
         "bench.py",
-        "caches.py",
-        "compiler_mode.py",
+        "compiler/kernel_cache.py",
+        "compiler/mode.py",
         "game.py",
-        "kernel_cache.py",
         "notation.py",
         "trace.py",
         "verify.py",
@@ -175,7 +174,7 @@ def sources_digest(*folders: Path) -> str:
     for folder in folders:
         for path in sorted(folder.rglob("*.py")):
             relative = path.relative_to(folder)
-            if folder == ENGINE_FOLDER and relative.parts[0] in NOT_COMPILED:
+            if folder == ENGINE_FOLDER and relative.as_posix() in NOT_COMPILED:
                 continue
             digest.update(relative.as_posix().encode() + b"\0")
             digest.update(path.read_bytes() + b"\0")

@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from ringrift.engine.by_address import pin
-from ringrift.engine.jit import kernel
+from ringrift.engine.compiler.by_address import pin
+from ringrift.engine.compiler.jit import kernel
 
 
 class Inner(NamedTuple):

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.caches import kernel_directories, temporary_cache_path
 from ringrift.base.writing import PendingFile
-from ringrift.engine.caches import kernel_directories, temporary_cache_path
-from ringrift.engine.kernel_cache import KernelFiles
+from ringrift.engine.compiler.kernel_cache import KernelFiles
 
 
 def files_in(folder: Path, stem: str = "kernel") -> KernelFiles:

@@ -17,7 +17,7 @@ import numba
 import numpy as np
 
 from ringrift.engine import linking
-from ringrift.engine.jit import inline_kernel, kernel
+from ringrift.engine.compiler.jit import inline_kernel, kernel
 
 linking._MAX_INLINED_LINES = 20
 

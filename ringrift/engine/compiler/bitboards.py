@@ -19,9 +19,9 @@ import numba.extending
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.jit import int64
+from ringrift.engine.compiler.jit import int64
+from ringrift.engine.compiler.vectors import Integers
 from ringrift.engine.state import Tables
-from ringrift.train.network.vectors import Integers
 
 # These modules have no type stubs.
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)

@@ -1,0 +1,1 @@
+"""Compile, link and cache kernels. No other package imports Numba."""
