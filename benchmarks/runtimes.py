@@ -25,8 +25,8 @@ from benchmarks.inference import sample_positions, time_rounds
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
 from ringrift.engine.config import Config
+from ringrift.train.lookahead.features import compute_features
 from ringrift.train.network import Network, initial_network
-from ringrift.train.network.features import compute_features
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, evaluate_pass
 from ringrift.train.network.fused_kernels import compute_logits

@@ -22,8 +22,8 @@ from ringrift.engine.state import new_scratch, tables_for
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import derive_openings
-from ringrift.train.network.features import compute_features, new_lookahead_scratch
-from ringrift.train.network.turns import WINS
+from ringrift.train.lookahead.features import compute_features, new_lookahead_scratch
+from ringrift.train.lookahead.turns import WINS
 from ringrift.train.tactics.walk import MAX_DEPTH, WIN, Allowance, TurnWalker
 
 MAX_POSITIONS = 300_000

@@ -86,7 +86,7 @@ SearchRule = Literal["halving", "best-first"]
 """How search allocates its simulations. See `train.search`."""
 
 LookaheadVersion = Literal[1, 2]
-"""A definition of the lookahead features. See `train.network.features`."""
+"""A definition of the lookahead features. See `train.lookahead.features`."""
 
 Teacher = Literal["heuristic-2", "heuristic-3"]
 """A baseline that can play warm-start games."""

@@ -36,7 +36,7 @@ from ringrift.train.data.kernels.targets import (
     write_outcomes,
     write_policies,
 )
-from ringrift.train.network.features import new_lookahead_scratch
+from ringrift.train.lookahead.features import new_lookahead_scratch
 from ringrift.train.network.inputs import pack_inputs, packed_size
 
 # The table includes signaling NaNs. ARM converts them in hardware, which sets the invalid flag.

@@ -15,14 +15,15 @@ from torch import Tensor
 from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Floats, Integers, Tile
-from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.features import (
+from ringrift.train.lookahead.features import (
     CELL_FEATURES,
     LookaheadScratch,
     compute_features,
     lookahead_size,
     write_lookahead_features,
 )
+from ringrift.train.lookahead.turns import WINS
+from ringrift.train.network.architecture import Architecture
 from ringrift.train.network.fused_kernels import (
     Workspace,
     allocate_workspace,
@@ -42,7 +43,6 @@ from ringrift.train.network.fused_weights import (
 from ringrift.train.network.network import Network, Outputs
 from ringrift.train.network.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
 from ringrift.train.network.tile import MAX_LANES, RELU, aligned_empty, select_tile
-from ringrift.train.network.turns import WINS
 from ringrift.train.network.winograd import POINTS, build_patches
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 

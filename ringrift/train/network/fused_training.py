@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.engine.compiler.by_address import pin
-from ringrift.train.network.features import compute_features
+from ringrift.train.lookahead.features import compute_features
 from ringrift.train.network.flat_state import FlatState
 from ringrift.train.network.fused import can_fuse, is_small
 from ringrift.train.network.loss_kernels import LOSSES, Targets, compute_losses

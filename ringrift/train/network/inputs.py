@@ -11,7 +11,7 @@ from torch import Tensor
 
 from ringrift.engine.compiler.vectors import Floats
 from ringrift.engine.state import Tables
-from ringrift.train.network.features import (
+from ringrift.train.lookahead.features import (
     CELL_FEATURES,
     LookaheadScratch,
     compute_features,

@@ -14,8 +14,8 @@ from torch.autograd.function import FunctionCtx
 from torch.nn import functional
 
 from ringrift.engine.state import Tables
+from ringrift.train.lookahead.features import lookahead_size
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.features import lookahead_size
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -7,7 +7,7 @@ from torch.nn import functional
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import PLACE_PLANES, Tables, tables_for
-from ringrift.train.network.features import (
+from ringrift.train.lookahead.features import (
     BEST,
     CUT_OFF,
     DECLINED,

@@ -19,9 +19,9 @@ import torch
 from torch import Tensor, nn
 
 from ringrift.engine.state import SEAT_PLANES
+from ringrift.train.lookahead.features import BEST
+from ringrift.train.lookahead.turns import GAINS
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.features import BEST
-from ringrift.train.network.turns import GAINS
 
 _PLANE_ORDER: Final = (0, 1, 3, 5, 7, 8, 9, 2, 4, 6, 10, 11, 12)
 _SPATIAL_PLANES: Final = 7

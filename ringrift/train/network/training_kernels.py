@@ -24,7 +24,7 @@ from ringrift.engine.compiler.vectors import (
     Vector,
     simd_intrinsic,
 )
-from ringrift.train.network.features import CELL_FEATURES
+from ringrift.train.lookahead.features import CELL_FEATURES
 from ringrift.train.network.sparse_stem import PLANES_PER_OUTPUT
 from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
 from ringrift.train.network.training_buffers import Activations, Layers, Workspace

@@ -60,12 +60,12 @@ from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
 from ringrift.train.inference.kernels.simulations import create_loop
-from ringrift.train.network import initial_network
-from ringrift.train.network.features import (
+from ringrift.train.lookahead.features import (
     compute_features,
     new_lookahead_scratch,
     write_placement_wins,
 )
+from ringrift.train.network import initial_network
 from ringrift.train.network.flat_state import flatten_state
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork

@@ -16,7 +16,7 @@ from ringrift.engine.notation import get_board_name
 from ringrift.engine.state import PHASE, PLACE_PLANES, RING_PLACEMENT, Row, Tables
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
-from ringrift.train.network import features
+from ringrift.train.lookahead import features
 from ringrift.train.tactics.walk import (
     MAX_DEPTH,
     NO_LIMITS,

@@ -11,8 +11,8 @@ from ringrift.engine.moves import SKIP_CAPTURE
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import WINNER
 from ringrift.train.data.replay import Referee
-from ringrift.train.network import features
-from ringrift.train.network.turns import GAINS, WINS
+from ringrift.train.lookahead import features
+from ringrift.train.lookahead.turns import GAINS, WINS
 from ringrift.train.tactics.walk import TURN_END, WIN, Allowance, MoveLimits, Threats, TurnWalker
 from ringrift.train.tactics.wins import WinFinder
 from tests.support.player import RECOVERY, play_randomly

@@ -12,8 +12,8 @@ from ringrift import builtin, read_shard
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import build_dataset
+from ringrift.train.lookahead.features import new_lookahead_scratch
 from ringrift.train.network import initial_network
-from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.inputs import pack_inputs
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.train.training import imitation

@@ -22,7 +22,7 @@ from ringrift.train.inference.serving.memory import (
     create_shared_memory,
     map_group_buffers,
 )
-from ringrift.train.network.features import new_lookahead_scratch
+from ringrift.train.lookahead.features import new_lookahead_scratch
 from ringrift.train.network.inputs import pack_inputs
 from ringrift.train.search.search import InputBuffer
 from ringrift.wire.decoding import json_decoder

@@ -16,8 +16,8 @@ from ringrift.engine.compiler.bitboards import (
 )
 from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
 from ringrift.engine.compiler.vectors import Integers
-from ringrift.train.network.areas import may_cut, stays_whole
-from ringrift.train.network.turns import (
+from ringrift.train.lookahead.areas import may_cut, stays_whole
+from ringrift.train.lookahead.turns import (
     BLOCKED,
     CELL,
     COLLAPSED,

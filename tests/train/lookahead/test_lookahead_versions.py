@@ -9,10 +9,10 @@ from ringrift.engine.config import Config
 from ringrift.train.base.header import read_lookahead_version
 from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.lookahead.features import compute_features, new_lookahead_scratch
+from ringrift.train.lookahead.turns import WINS
 from ringrift.train.network import initial_network
 from ringrift.train.network.architecture import ArchitectureError, architecture_for
-from ringrift.train.network.features import compute_features, new_lookahead_scratch
-from ringrift.train.network.turns import WINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from tests.support import tactics
 

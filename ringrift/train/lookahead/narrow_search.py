@@ -10,15 +10,15 @@ only the others need `score_turn_end`. The result for each variant equals that o
 
 from ringrift.engine.compiler.bitboards import lowest_square, popcount, remove_lowest
 from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
-from ringrift.train.network.areas import stays_whole
-from ringrift.train.network.plain_moves import score_plain_moves
-from ringrift.train.network.rays import (
+from ringrift.train.lookahead.areas import stays_whole
+from ringrift.train.lookahead.plain_moves import score_plain_moves
+from ringrift.train.lookahead.rays import (
     MAX_DISTANCE,
     count_longest_span,
     cut_rays,
     project_onto_rays,
 )
-from ringrift.train.network.turns import (
+from ringrift.train.lookahead.turns import (
     CELL,
     ELIMINATED,
     HEIGHT,

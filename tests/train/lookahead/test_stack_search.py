@@ -8,8 +8,8 @@ import pytest
 from ringrift.engine.compiler import bitboards
 from ringrift.engine.config import Config
 from ringrift.engine.state import MOVEMENT, RING_PLACEMENT, SEAT_PLANES, tables_for
-from ringrift.train.network import turns
-from ringrift.train.network.features import compute_features, new_lookahead_scratch
+from ringrift.train.lookahead import turns
+from ringrift.train.lookahead.features import compute_features, new_lookahead_scratch
 
 pytestmark = pytest.mark.extended
 

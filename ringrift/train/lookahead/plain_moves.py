@@ -6,9 +6,9 @@ gains of the others follow from the markers on the stack's rays.
 
 from ringrift.engine.compiler.bitboards import lowest_square, popcount, remove_lowest
 from ringrift.engine.compiler.jit import int64, kernel, uint64
-from ringrift.train.network.areas import may_cut
-from ringrift.train.network.rays import count_longest_span, cut_rays
-from ringrift.train.network.turns import (
+from ringrift.train.lookahead.areas import may_cut
+from ringrift.train.lookahead.rays import count_longest_span, cut_rays
+from ringrift.train.lookahead.turns import (
     CELL,
     HEIGHT,
     LEAD_OFFSET,

@@ -36,7 +36,7 @@ from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
 from ringrift.engine.compiler.vectors import Integers
 from ringrift.engine.config import Config
 from ringrift.engine.state import Tables, tables_for
-from ringrift.train.network.areas import (
+from ringrift.train.lookahead.areas import (
     Areas,
     find_equivalent,
     find_first_area,
@@ -45,7 +45,7 @@ from ringrift.train.network.areas import (
     may_cut,
     new_areas,
 )
-from ringrift.train.network.rays import Rays, build_rays, count_longest_span
+from ringrift.train.lookahead.rays import Rays, build_rays, count_longest_span
 
 MAX_CELLS = 512
 MAX_STEPS = 96

@@ -20,9 +20,10 @@ from ringrift.train.data.replay import Referee
 from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.forward import utilities
-from ringrift.train.network import initial_network, lookahead, turns
+from ringrift.train.lookahead import turns
+from ringrift.train.lookahead.turns import GAINS
+from ringrift.train.network import initial_network, lookahead
 from ringrift.train.network.lookahead import Lookahead
-from ringrift.train.network.turns import GAINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.wire.job import Weights
 from tests.support.train.networks import randomized_network

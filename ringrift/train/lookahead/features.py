@@ -55,13 +55,13 @@ from ringrift.engine.state import (
     Tables,
     tables_for,
 )
-from ringrift.train.network import turns
-from ringrift.train.network.stack_search import (
+from ringrift.train.lookahead import turns
+from ringrift.train.lookahead.stack_search import (
     explore_new_stacks,
     explore_stack,
     prepare_new_stacks,
 )
-from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
+from ringrift.train.lookahead.turns import GAINS, HELD, START, Turn, merge_max
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
 KINDS = 4

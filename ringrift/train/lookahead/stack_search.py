@@ -9,9 +9,9 @@ from ringrift.engine.compiler.bitboards import (
 )
 from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.compiler.vectors import Integers
-from ringrift.train.network.narrow_search import FIRST_LANDING_ROW, search_variants
-from ringrift.train.network.plain_moves import find_sharp_markers
-from ringrift.train.network.turns import (
+from ringrift.train.lookahead.narrow_search import FIRST_LANDING_ROW, search_variants
+from ringrift.train.lookahead.plain_moves import find_sharp_markers
+from ringrift.train.lookahead.turns import (
     CELL,
     HEIGHT,
     HELD,
@@ -27,7 +27,7 @@ from ringrift.train.network.turns import (
     count_for_mover,
     merge_result,
 )
-from ringrift.train.network.wide_search import score_remote_stack, search_stack
+from ringrift.train.lookahead.wide_search import score_remote_stack, search_stack
 
 
 @kernel
