@@ -30,11 +30,11 @@ from ringrift.stats.schedule import training_core_count
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import enable_tf32
 from ringrift.train.check.throughput import NEWEST_LOOKAHEAD, build_gpu_network
+from ringrift.train.cpu.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.games.selfplay import run_selfplay
 from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.evaluator import Evaluator, resolve_device
 from ringrift.train.network import PRESETS, Network
-from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.inputs import packed_size
 from ringrift.train.runner.precompile import UniformEvaluator
 from ringrift.train.search.search import Budget

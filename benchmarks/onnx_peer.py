@@ -16,8 +16,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
+from ringrift.train.cpu.folding import FoldedConvolution
 from ringrift.train.network import Network
-from ringrift.train.network.folding import FoldedConvolution
 
 Run = Callable[[np.ndarray], np.ndarray]
 """Takes a batch of inputs, and returns the win logits."""

@@ -25,25 +25,25 @@ from benchmarks.inference import sample_positions, time_rounds
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
 from ringrift.engine.config import Config
-from ringrift.train.lookahead.features import compute_features
-from ringrift.train.network import Network, initial_network
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork, evaluate_pass
-from ringrift.train.network.fused_kernels import compute_logits
-from ringrift.train.network.int8_convolution import (
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FusedNetwork, evaluate_pass
+from ringrift.train.cpu.fused_kernels import compute_logits
+from ringrift.train.cpu.int8_convolution import (
     Int8Workspace,
     allocate_workspace,
     convolve_int8,
     quantize_weights,
 )
-from ringrift.train.network.int8_products import (
+from ringrift.train.cpu.int8_products import (
     GROUP_CHANNELS,
     GROUP_QUADS,
     QUAD,
     TileSums,
     select_instruction_set,
 )
-from ringrift.train.network.tile import aligned_zeros, select_tile, tile_width
+from ringrift.train.cpu.tile import aligned_zeros, select_tile, tile_width
+from ringrift.train.lookahead.features import compute_features
+from ringrift.train.network import Network, initial_network
 from ringrift.train.search.tree import WIN_SHARE
 
 CHUNKS = {1: (1,), 64: (64, 8)}

@@ -20,9 +20,9 @@ from ringrift.player.levels import Level
 from ringrift.player.memory import Lease, SearchMemory
 from ringrift.player.options import Deadline, SearchOptions
 from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.cpu.fused import can_fuse
 from ringrift.train.network import Network
 from ringrift.train.network.architecture import PRESETS
-from ringrift.train.network.fused import can_fuse
 from ringrift.train.tactics.walk import NO_LIMITS, MoveLimits
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import GROWTH_STEPS, SERVING_COSTS

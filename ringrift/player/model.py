@@ -17,9 +17,9 @@ from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
 from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.cpu.fused import is_small
 from ringrift.train.inference.evaluator import Device, resolve_device
 from ringrift.train.network import Network
-from ringrift.train.network.fused import is_small
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
 

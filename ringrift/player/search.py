@@ -15,13 +15,13 @@ from numpy.typing import NDArray
 from ringrift.engine.state import TURN, Row, Tables
 from ringrift.player.options import SearchOptions
 from ringrift.player.tree_lookup import find_equivalent_row
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import can_fuse
 from ringrift.train.games.player import match_budget
 from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.kernels.simulations import create_loop
 from ringrift.train.inference.quantization import fuse_in_best_precision
 from ringrift.train.network import Network
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import can_fuse
 from ringrift.train.search import kernels
 from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import DONE, WIN_SHARE, Forest, grow_edge_arrays

@@ -6,7 +6,9 @@ Subpackages:
     games: Self-play, warm-start games and evaluation matches.
     inference: Model evaluators and the inference server.
     data: Shards, replay, datasets and batches.
+    cpu: Faster CPU equivalents of the networks.
     network, search: Network architectures and tree search.
+    lookahead: The input features that a search of the current turn computes.
     base: Job context, process setup, GPU errors and durable files.
 
 `job` is the entry point of a job process, and `together` is the entry point for `torchrun`.

@@ -42,13 +42,13 @@ _TRAIN_FOLDER = ENGINE_FOLDER.parent / "train"
 KERNEL_PACKAGES: dict[Path, tuple[Path, ...]] = {
     _TRAIN_FOLDER / "search": (),
     _TRAIN_FOLDER / "lookahead": (),
-    _TRAIN_FOLDER / "network": (_TRAIN_FOLDER / "lookahead",),
+    _TRAIN_FOLDER / "cpu": (_TRAIN_FOLDER / "lookahead",),
     _TRAIN_FOLDER / "data/kernels": (),
     _TRAIN_FOLDER / "tactics": (),
     _TRAIN_FOLDER / "inference/kernels": (
         _TRAIN_FOLDER / "search",
         _TRAIN_FOLDER / "lookahead",
-        _TRAIN_FOLDER / "network",
+        _TRAIN_FOLDER / "cpu",
     ),
 }
 """Each package with kernels, and the packages besides the engine whose kernels it calls."""

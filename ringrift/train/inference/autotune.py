@@ -16,14 +16,14 @@ import torch
 from torch import Tensor
 
 from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.cpu.folding import can_pack, fold_batch_norm, pack_weights
+from ringrift.train.cpu.fused import FusedNetwork, can_fuse
+from ringrift.train.cpu.hex_winograd import use_winograd
 from ringrift.train.inference.check_inputs import build_check_planes, draw_random_inputs
 from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
 from ringrift.train.inference.quantization import fuse_in_best_precision
 from ringrift.train.network import Network
-from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
-from ringrift.train.network.fused import FusedNetwork, can_fuse
-from ringrift.train.network.hex_winograd import use_winograd
 from ringrift.train.network.inputs import pack_inputs
 
 Precision = Literal["auto", "float32", "bfloat16", "int8"]

@@ -20,11 +20,11 @@ from ringrift.base.forking import ForkSafeLock, PerProcess
 from ringrift.engine.config import Config
 from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES, is_out_of_memory, upload
 from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.cpu.fused import can_fuse
 from ringrift.train.inference.autotune import Precision, select_backend
 from ringrift.train.inference.forward import Forward, FusedBackend, TorchBackend
 from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import Network, initial_network
-from ringrift.train.network.fused import can_fuse
 from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.presets import is_cpu_sized

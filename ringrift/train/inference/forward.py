@@ -10,9 +10,9 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.train.base.cuda import GraphedForward, upload
+from ringrift.train.cpu.fused import FusedNetwork
 from ringrift.train.inference.kernels.simulations import SimulationLoop, create_loop
 from ringrift.train.network import Network, Outputs
-from ringrift.train.network.fused import FusedNetwork
 from ringrift.train.network.inputs import pack_inputs
 from ringrift.train.search.tree import WIN_SHARE
 

@@ -6,9 +6,9 @@ from typing import Final
 import numpy as np
 from torch import Tensor
 
+from ringrift.train.cpu.fused import FusedNetwork
 from ringrift.train.inference.check_inputs import build_check_planes
 from ringrift.train.network import Network
-from ringrift.train.network.fused import FusedNetwork
 
 MAX_VALUE_ERROR: Final = 0.015
 """Limit on the RMS change of the win probabilities. A change of 0.012 costs about 8 Elo."""

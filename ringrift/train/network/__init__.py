@@ -3,13 +3,7 @@
 - `architecture`: presets and hyperparameters, which are stored with the weights.
 - `network`, `layers`: the PyTorch modules.
 - `weights`: model, optimizer state and checkpoint files.
-- `lookahead`, `turns`: extra input features computed by searching the current turn.
-- `bitboards`, `areas`, `rays`: the board geometry for that search.
-- `inputs`, `scalars`: those features packed for a GPU, and scalar inputs derived from them.
-- `folding`: inference copies with folded batch norm and oneDNN-packed weights.
-- `fused`, `winograd`, `tile`, `vectors`: SIMD kernels that run small networks on one CPU core.
-- `fused_weights`, `fused_kernels`, `int8_*`: their weights and layers, in float32 or 8 bits.
-- `fused_training`, `training_*`, `*_kernels`, `flat_state`: the same for training.
+- `lookahead`, `inputs`, `scalars`: the lookahead features as tensors, and inputs derived from them.
 """
 
 from ringrift.train.network.architecture import (

@@ -51,6 +51,10 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
 from ringrift.train.base.context import PROGRESS_INTERVAL_S, JobContext
 from ringrift.train.base.header import has_lookahead
+from ringrift.train.cpu.flat_state import flatten_state
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FusedNetwork
+from ringrift.train.cpu.fused_training import FusedTraining
 from ringrift.train.data.batches import Batch, BatchBuilder, PolicyTargets
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.kernels.records import decode_records
@@ -66,10 +70,6 @@ from ringrift.train.lookahead.features import (
     write_placement_wins,
 )
 from ringrift.train.network import initial_network
-from ringrift.train.network.flat_state import flatten_state
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork
-from ringrift.train.network.fused_training import FusedTraining
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.search import Budget

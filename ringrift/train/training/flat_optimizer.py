@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ringrift.train.network.flat_state import split_like
+from ringrift.train.cpu.flat_state import split_like
 
 _BETAS = 0.9, 0.999  # PyTorch's defaults
 _CLIP_EPSILON = 1e-6  # as in `nn.utils.clip_grad_norm_`

@@ -3,9 +3,9 @@
 import numpy as np
 from numpy.typing import NDArray
 
+from ringrift.train.cpu.fused_training import FusedTraining
+from ringrift.train.cpu.loss_kernels import Targets
 from ringrift.train.data.batches import Batch
-from ringrift.train.network.fused_training import FusedTraining
-from ringrift.train.network.loss_kernels import Targets
 
 
 def compute_fused_losses(

@@ -11,10 +11,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ringrift.train.cpu.flat_state import FlatState
+from ringrift.train.cpu.fused_training import AllReduce, Doubles, FusedTraining
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network
-from ringrift.train.network.flat_state import FlatState
-from ringrift.train.network.fused_training import AllReduce, Doubles, FusedTraining
 from ringrift.train.training.fused_losses import compute_fused_losses
 
 

@@ -25,11 +25,11 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.optim.swa_utils import get_ema_multi_avg_fn
 
 from ringrift.train.base.cuda import enable_tf32, upload
+from ringrift.train.cpu.flat_state import flatten_state
+from ringrift.train.cpu.fused_training import FusedTraining, can_fuse_training
+from ringrift.train.cpu.training_buffers import has_sparse_stem
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
-from ringrift.train.network.flat_state import flatten_state
-from ringrift.train.network.fused_training import FusedTraining, can_fuse_training
-from ringrift.train.network.training_buffers import has_sparse_stem
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.fused_losses import compute_fused_losses

@@ -18,6 +18,8 @@ from numpy.typing import NDArray
 from ringrift.engine.config import Config
 from ringrift.stats.schedule import count_useful_threads
 from ringrift.train.base.artifacts import Artifact
+from ringrift.train.cpu.fused import is_small
+from ringrift.train.cpu.fused_training import can_fuse_training
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import Dataset
 from ringrift.train.data.exports import export_missing
@@ -26,8 +28,6 @@ from ringrift.train.data.window import MappedWindow, open_window
 from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.network import Network
-from ringrift.train.network.fused import is_small
-from ringrift.train.network.fused_training import can_fuse_training
 from ringrift.train.network.weights import (
     TrainingStateInfo,
     WeightsInfo,

@@ -14,10 +14,10 @@ from torch import Tensor
 
 from ringrift.base.versions import explain_newer
 from ringrift.engine.config import Config
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FusedNetwork, can_fuse
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import Network, Outputs
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights
 

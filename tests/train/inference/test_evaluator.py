@@ -11,6 +11,7 @@ import torch
 
 from ringrift.engine.config import Config
 from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES, upload
+from ringrift.train.cpu.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.inference.autotune import has_native_bfloat16
 from ringrift.train.inference.evaluator import (
     BatchSplitter,
@@ -22,7 +23,6 @@ from ringrift.train.inference.evaluator import (
 )
 from ringrift.train.inference.forward import utilities
 from ringrift.train.network import Network, Outputs, initial_network
-from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weights
 from tests.support.replacing import ObjectPatcher
 from tests.support.train.networks import ALL_LAYER_TYPES, random_planes, randomized_network

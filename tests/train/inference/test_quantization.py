@@ -12,13 +12,13 @@ from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
 from ringrift.player.search import WinEvaluator
+from ringrift.train.cpu.fused import FLAGGED_WIN_PROBABILITY
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.inference.evaluator import Evaluator, EvaluatorError, load_evaluator
 from ringrift.train.lookahead.features import compute_features
 from ringrift.train.lookahead.turns import WINS
 from ringrift.train.network import initial_network
-from ringrift.train.network.fused import FLAGGED_WIN_PROBABILITY
 from ringrift.train.network.weights import load_weights
 from ringrift.train.search.search import Budget, Search
 from tests.support.train.networks import ALL_LAYER_TYPES, HEX8, randomized_network

@@ -12,15 +12,15 @@ import numpy as np
 from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.compiler.jit import copy, int64, kernel
 from ringrift.engine.compiler.vectors import Floats, Integers, Tile
-from ringrift.train.lookahead.features import LookaheadScratch, write_position_features
-from ringrift.train.lookahead.turns import NO
-from ringrift.train.network.fused import (
+from ringrift.train.cpu.fused import (
     CompiledPass,
     FusedNetwork,
     evaluate_pass,
     write_flagged_win,
 )
-from ringrift.train.network.fused_kernels import compute_listed_logits
+from ringrift.train.cpu.fused_kernels import compute_listed_logits
+from ringrift.train.lookahead.features import LookaheadScratch, write_position_features
+from ringrift.train.lookahead.turns import NO
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import LeafSymmetries
 from ringrift.train.search.tree import WAITING, WIN_SHARE, Forest, SearchScratch

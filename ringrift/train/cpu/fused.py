@@ -15,6 +15,25 @@ from torch import Tensor
 from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Floats, Integers, Tile
+from ringrift.train.cpu.fused_kernels import (
+    Workspace,
+    allocate_workspace,
+    apply_dense_stem,
+    apply_layers,
+    compute_logits,
+    gather_cell_features,
+    write_utilities,
+)
+from ringrift.train.cpu.fused_weights import (
+    FusedLayers,
+    PolicyWeights,
+    convert_layers,
+    convert_policy_head,
+    extract_weights,
+)
+from ringrift.train.cpu.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
+from ringrift.train.cpu.tile import MAX_LANES, RELU, aligned_empty, select_tile
+from ringrift.train.cpu.winograd import POINTS, build_patches
 from ringrift.train.lookahead.features import (
     CELL_FEATURES,
     LookaheadScratch,
@@ -24,26 +43,7 @@ from ringrift.train.lookahead.features import (
 )
 from ringrift.train.lookahead.turns import WINS
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.fused_kernels import (
-    Workspace,
-    allocate_workspace,
-    apply_dense_stem,
-    apply_layers,
-    compute_logits,
-    gather_cell_features,
-    write_utilities,
-)
-from ringrift.train.network.fused_weights import (
-    FusedLayers,
-    PolicyWeights,
-    convert_layers,
-    convert_policy_head,
-    extract_weights,
-)
 from ringrift.train.network.network import Network, Outputs
-from ringrift.train.network.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
-from ringrift.train.network.tile import MAX_LANES, RELU, aligned_empty, select_tile
-from ringrift.train.network.winograd import POINTS, build_patches
 from ringrift.wire.presets import LARGE_MODEL_BYTES
 
 FLAGGED_WIN_PROBABILITY = 0.995

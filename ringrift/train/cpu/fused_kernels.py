@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
 from ringrift.engine.compiler.vectors import Array, Emitter, Floats, Integers, Tile, simd_intrinsic
-from ringrift.train.network import int8_convolution
-from ringrift.train.network.fused_weights import Convolutions, FusedLayers, PolicyWeights
-from ringrift.train.network.int8_convolution import Int8Workspace, convolve_int8
-from ringrift.train.network.tile import (
+from ringrift.train.cpu import int8_convolution
+from ringrift.train.cpu.fused_weights import Convolutions, FusedLayers, PolicyWeights
+from ringrift.train.cpu.int8_convolution import Int8Workspace, convolve_int8
+from ringrift.train.cpu.tile import (
     LINEAR,
     MAX_LANES,
     RELU,
@@ -20,7 +20,7 @@ from ringrift.train.network.tile import (
     multiply_vector,
     sum_rows,
 )
-from ringrift.train.network.winograd import choose_chunk_size, finish_convolution, transform_inputs
+from ringrift.train.cpu.winograd import choose_chunk_size, finish_convolution, transform_inputs
 
 
 class Workspace(NamedTuple):

@@ -5,8 +5,8 @@ import torch
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.hex_winograd import WinogradHexConvolution, use_winograd
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.hex_winograd import WinogradHexConvolution, use_winograd
 from ringrift.train.network.layers import build_board, gather_cells, gather_rows
 from tests.support.threads import single_thread
 from tests.support.train.networks import random_planes, randomized_network

@@ -14,23 +14,23 @@ from torch import Tensor, nn
 
 from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.compiler.vectors import CACHE_LINE_FLOATS, Floats, Integers
-from ringrift.train.network.flat_state import FlatState
-from ringrift.train.network.fused_weights import list_policy_terms
-from ringrift.train.network.layers import BoardConvolution, ResidualBlock
-from ringrift.train.network.network import Network
-from ringrift.train.network.tile import (
+from ringrift.train.cpu.flat_state import FlatState
+from ringrift.train.cpu.fused_weights import list_policy_terms
+from ringrift.train.cpu.tile import (
     aligned_copy,
     aligned_zeros,
     fix_width,
     select_tile,
     tile_width,
 )
-from ringrift.train.network.winograd import (
+from ringrift.train.cpu.winograd import (
     CHUNK_PATCHES,
     POINTS,
     build_patches,
     build_weight_transform,
 )
+from ringrift.train.network.layers import BoardConvolution, ResidualBlock
+from ringrift.train.network.network import Network
 
 Indices = NDArray[np.int32]
 """Indices into a `FlatState` tensor, or -1 for padding."""

@@ -22,9 +22,9 @@ from ringrift.engine.compiler.vectors import (
     Vector,
     simd_intrinsic,
 )
-from ringrift.train.network.tile import emit_multiply, view_strips
-from ringrift.train.network.training_buffers import Activations, Weights
-from ringrift.train.network.training_kernels import Arrays, on_board
+from ringrift.train.cpu.tile import emit_multiply, view_strips
+from ringrift.train.cpu.training_buffers import Activations, Weights
+from ringrift.train.cpu.training_kernels import Arrays, on_board
 
 LOSSES = _POLICY, _WINS, _RANKS, _OWNER, _ELIMINATIONS = range(5)
 """The order of the losses, which is that of `learner.TERMS`."""

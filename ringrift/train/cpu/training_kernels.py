@@ -24,15 +24,15 @@ from ringrift.engine.compiler.vectors import (
     Vector,
     simd_intrinsic,
 )
-from ringrift.train.lookahead.features import CELL_FEATURES
-from ringrift.train.network.sparse_stem import PLANES_PER_OUTPUT
-from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
-from ringrift.train.network.training_buffers import Activations, Layers, Workspace
-from ringrift.train.network.winograd import (
+from ringrift.train.cpu.sparse_stem import PLANES_PER_OUTPUT
+from ringrift.train.cpu.tile import emit_multiply, emit_outer_products, view_strips
+from ringrift.train.cpu.training_buffers import Activations, Layers, Workspace
+from ringrift.train.cpu.winograd import (
     POINTS,
     emit_from_points,
     emit_to_points,
 )
+from ringrift.train.lookahead.features import CELL_FEATURES
 
 Arrays = Any
 """A NamedTuple of `training_buffers` as an intrinsic receives it, with `Array` fields."""

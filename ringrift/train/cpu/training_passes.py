@@ -9,12 +9,12 @@ share a batch run one stage at a time, and add up their `sums` in between.
 
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Floats, Tile
-from ringrift.train.network import norm_kernels as norms
-from ringrift.train.network import training_kernels as kernels
-from ringrift.train.network.linear_kernels import apply_linear, backpropagate_linear
-from ringrift.train.network.sparse_stem import SparseStem, add_stem_gradients
-from ringrift.train.network.tile import LINEAR, RELU
-from ringrift.train.network.training_buffers import Activations, Indices, Weights, Workspace
+from ringrift.train.cpu import norm_kernels as norms
+from ringrift.train.cpu import training_kernels as kernels
+from ringrift.train.cpu.linear_kernels import apply_linear, backpropagate_linear
+from ringrift.train.cpu.sparse_stem import SparseStem, add_stem_gradients
+from ringrift.train.cpu.tile import LINEAR, RELU
+from ringrift.train.cpu.training_buffers import Activations, Indices, Weights, Workspace
 
 
 @kernel

@@ -9,12 +9,12 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from ringrift.engine.compiler.vectors import Floats, Tile
-from ringrift.train.network.folding import FoldedConvolution, FoldedLinear
-from ringrift.train.network.int8_convolution import Bytes, align_bytes, list_taps, quantize_weights
+from ringrift.train.cpu.folding import FoldedConvolution, FoldedLinear
+from ringrift.train.cpu.int8_convolution import Bytes, align_bytes, list_taps, quantize_weights
+from ringrift.train.cpu.tile import aligned_copy, pad_outputs, split_into_strips, tile_width
+from ringrift.train.cpu.winograd import transform_weights
 from ringrift.train.network.layers import ResidualBlock
 from ringrift.train.network.network import Network
-from ringrift.train.network.tile import aligned_copy, pad_outputs, split_into_strips, tile_width
-from ringrift.train.network.winograd import transform_weights
 
 
 class Convolutions(NamedTuple):

@@ -25,9 +25,7 @@ from ringrift.engine.compiler.vectors import (
     simd_intrinsic,
 )
 from ringrift.engine.state import Tables
-from ringrift.train.lookahead.features import CELL_FEATURES, CUT_OFF
-from ringrift.train.lookahead.turns import GAINS, POSSIBLE
-from ringrift.train.network.tile import (
+from ringrift.train.cpu.tile import (
     LINEAR,
     aligned_copy,
     aligned_zeros,
@@ -35,6 +33,8 @@ from ringrift.train.network.tile import (
     multiply_vector,
     sum_rows,
 )
+from ringrift.train.lookahead.features import CELL_FEATURES, CUT_OFF
+from ringrift.train.lookahead.turns import GAINS, POSSIBLE
 
 _MASK_BITS = 16
 _WORD_BITS = 64

@@ -12,10 +12,10 @@ from numpy.typing import NDArray
 
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Emitter, Floats, Scalar, Tile, simd_intrinsic
-from ringrift.train.network.linear_kernels import apply_linear, backpropagate_linear
-from ringrift.train.network.tile import LINEAR, RELU
-from ringrift.train.network.training_buffers import Activations, Weights
-from ringrift.train.network.training_kernels import Arrays, cell_share
+from ringrift.train.cpu.linear_kernels import apply_linear, backpropagate_linear
+from ringrift.train.cpu.tile import LINEAR, RELU
+from ringrift.train.cpu.training_buffers import Activations, Weights
+from ringrift.train.cpu.training_kernels import Arrays, cell_share
 
 _MEAN, _INVERSE_STD, _SCALE, _SHIFT, _SLOPE, _OFFSET = range(6)
 """Rows of `statistics`. The raw gradient is scale * gradient + slope * raw + offset."""

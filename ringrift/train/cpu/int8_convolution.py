@@ -25,7 +25,7 @@ from ringrift.engine.compiler.vectors import (
     ir,
     simd_intrinsic,
 )
-from ringrift.train.network.int8_products import (
+from ringrift.train.cpu.int8_products import (
     GROUP_CHANNELS,
     GROUP_QUADS,
     MAX_ACTIVATION,
@@ -34,7 +34,7 @@ from ringrift.train.network.int8_products import (
     QUAD,
     TileSums,
 )
-from ringrift.train.network.tile import aligned_copy, aligned_zeros, max_rows, tile_width
+from ringrift.train.cpu.tile import aligned_copy, aligned_zeros, max_rows, tile_width
 
 Bytes = NDArray[np.int8]
 

@@ -13,19 +13,19 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from ringrift.engine.compiler.vectors import Integers
-from ringrift.train.network.folding import FoldedLinear, apply_residual_and_relu
-from ringrift.train.network.network import Network
-from ringrift.train.network.tile import (
+from ringrift.train.cpu.folding import FoldedLinear, apply_residual_and_relu
+from ringrift.train.cpu.tile import (
     MAX_LANES,
     aligned_empty,
     select_tile,
     split_into_strips,
 )
-from ringrift.train.network.winograd import (
+from ringrift.train.cpu.winograd import (
     build_patches,
     build_weight_transform,
     convolve_patches,
 )
+from ringrift.train.network.network import Network
 
 _TAPS: Final = 7
 _MIN_CHANNELS: Final = 64

@@ -5,9 +5,9 @@ Their inputs and outputs may have more columns than the layer uses.
 
 from ringrift.engine.compiler.jit import kernel
 from ringrift.engine.compiler.vectors import Array, Emitter, Floats, Scalar, Tile, simd_intrinsic
-from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
-from ringrift.train.network.training_buffers import Activations, Layers
-from ringrift.train.network.training_kernels import Arrays
+from ringrift.train.cpu.tile import emit_multiply, emit_outer_products, view_strips
+from ringrift.train.cpu.training_buffers import Activations, Layers
+from ringrift.train.cpu.training_kernels import Arrays
 
 
 @simd_intrinsic

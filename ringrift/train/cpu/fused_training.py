@@ -13,21 +13,21 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.engine.compiler.by_address import pin
-from ringrift.train.lookahead.features import compute_features
-from ringrift.train.network.flat_state import FlatState
-from ringrift.train.network.fused import can_fuse, is_small
-from ringrift.train.network.loss_kernels import LOSSES, Targets, compute_losses
-from ringrift.train.network.network import Network
-from ringrift.train.network.sparse_stem import apply_sparse_stem, build_sparse_stem
-from ringrift.train.network.tile import MAX_LANES, aligned_zeros
-from ringrift.train.network.training_buffers import Activations, PaddedNetwork, has_sparse_stem
-from ringrift.train.network.training_passes import (
+from ringrift.train.cpu.flat_state import FlatState
+from ringrift.train.cpu.fused import can_fuse, is_small
+from ringrift.train.cpu.loss_kernels import LOSSES, Targets, compute_losses
+from ringrift.train.cpu.sparse_stem import apply_sparse_stem, build_sparse_stem
+from ringrift.train.cpu.tile import MAX_LANES, aligned_zeros
+from ringrift.train.cpu.training_buffers import Activations, PaddedNetwork, has_sparse_stem
+from ringrift.train.cpu.training_passes import (
     backpropagate_sparse_stem,
     gather,
     run_backward,
     run_forward,
     scatter_add,
 )
+from ringrift.train.lookahead.features import compute_features
+from ringrift.train.network.network import Network
 
 AllReduce = Callable[[list[Tensor]], None]
 """Sums tensors in place across the ranks that share each batch."""

@@ -24,7 +24,7 @@ from ringrift.engine.compiler.vectors import (
     Vector,
     simd_intrinsic,
 )
-from ringrift.train.network.tile import multiply
+from ringrift.train.cpu.tile import multiply
 
 _MAGNITUDES = {6: (5 / 8, 3 / 2), 7: (1 / 4, 7 / 8, 7 / 4)}
 """The positive interpolation points by side. Small integers would give more rounding error.

@@ -10,13 +10,13 @@ from ringrift.builtin import ladder
 from ringrift.engine.compiler.jit import TARGET_FEATURES, numba
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.cpu import int8_convolution, int8_products
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FusedNetwork
+from ringrift.train.cpu.int8_convolution import allocate_workspace, quantize_weights
+from ringrift.train.cpu.int8_products import MAX_ACTIVATION, select_instruction_set
+from ringrift.train.cpu.tile import make_tile
 from ringrift.train.data.positions import generate_positions
-from ringrift.train.network import int8_convolution, int8_products
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork
-from ringrift.train.network.int8_convolution import allocate_workspace, quantize_weights
-from ringrift.train.network.int8_products import MAX_ACTIVATION, select_instruction_set
-from ringrift.train.network.tile import make_tile
 from ringrift.train.network.weights import load_weights
 from tests.support.train.networks import HEX8, random_planes, randomized_network
 

@@ -11,9 +11,9 @@ import torch
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.cpu.tile import make_tile, select_tile
 from ringrift.train.data.batches import Batch, PolicyTargets
 from ringrift.train.network import Network
-from ringrift.train.network.tile import make_tile, select_tile
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.learner import Learner

@@ -6,14 +6,14 @@ import torch
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FusedNetwork, can_fuse
+from ringrift.train.cpu.tile import make_tile, select_tile
+from ringrift.train.cpu.winograd import build_patches
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.forward import utilities
 from ringrift.train.network import architecture_for
-from ringrift.train.network.folding import fold_batch_norm
-from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.layers import build_board
-from ringrift.train.network.tile import make_tile, select_tile
-from ringrift.train.network.winograd import build_patches
 from tests.support.replacing import ObjectPatcher
 from tests.support.train.networks import ALL_LAYER_TYPES, random_planes, randomized_network
 
