@@ -32,6 +32,7 @@ import trio
 
 from benchmarks.aged_fleet import NODES, FleetTraffic, add_fleet
 from benchmarks.voter_cluster import LagMonitor
+from ringrift.base.disk import RealDisk
 from ringrift.node.__main__ import main as run_node
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.cluster_switch import write_log
@@ -40,7 +41,6 @@ from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.node import Node
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import MAX_STATE_BYTES
 from ringrift.wire.actions import CreateToken

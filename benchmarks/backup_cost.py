@@ -11,8 +11,8 @@ import time
 import tracemalloc
 from pathlib import Path
 
+from ringrift.base.clock import ThreadRunner
 from ringrift.node.data.backup.repository import Repository
-from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.services.backups import MAX_THREADS
 from tests.support.node.data.backup_site import MeteredStore, Site
 

@@ -23,9 +23,9 @@ import numpy as np
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
+from ringrift.base.limits import detect_usable_cores
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.node.runtime.limits import detect_usable_cores
 from ringrift.stats.schedule import training_core_count
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import enable_tf32

@@ -56,12 +56,12 @@ from benchmarks.voter_cluster import (
     start_cluster,
     voter_names,
 )
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.storage import SnapshotWriter, bootstrap_storage
 from ringrift.node.raft.timing import TIMINGS, Profile
-from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Abilities, Boot
 from ringrift.node.state.results import Claimed, Done

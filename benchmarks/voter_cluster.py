@@ -31,6 +31,8 @@ import structlog
 import trio
 from starlette.applications import Starlette
 
+from ringrift.base.clock import SystemClock, ThreadRunner
+from ringrift.base.disk import RealDisk
 from ringrift.node.net import credentials
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.mesh import ConnectionPolicy
@@ -42,8 +44,6 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.wire import certificates
 from ringrift.wire import peer as p

@@ -22,7 +22,7 @@ import hypothesis
 import pytest
 import structlog
 
-from ringrift.node.runtime.limits import detect_usable_cores
+from ringrift.base.limits import detect_usable_cores
 from ringrift.node.state import parameters
 from ringrift.node.state.formats import NEWEST
 from tests.support.format_guard import FormatGuard

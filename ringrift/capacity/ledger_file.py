@@ -9,14 +9,14 @@ from typing import Final
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.base.errors import UserError
+from ringrift.base.lock import DirectoryLock, LockError, LockHeldError
 from ringrift.base.paths import find_xdg_directory
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
 from ringrift.capacity.ledger import Ledger, create_ledger
 from ringrift.capacity.pool import Pool
-from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.node.runtime.lock import DirectoryLock, LockError, LockHeldError
 from ringrift.wire.decoding import json_decoder
 
 LEDGER_NAME: Final = "ledger.json"

@@ -78,7 +78,7 @@ def list_games(
     as_json: AsJson = False,
 ) -> None:
     """List the stored games by shard, newest first. Dropped and retired games are not listed."""
-    from ringrift.node.runtime.clock import SystemClock
+    from ringrift.base.clock import SystemClock
     from ringrift.present.game_report import format_games
 
     with open_registry(target) as registry:

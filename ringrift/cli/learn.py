@@ -63,11 +63,11 @@ def learn(
     """
     import trio
 
+    from ringrift.base.clock import EventLoopClock, WorkingClock
+    from ringrift.base.limits import detect_usable_cores
     from ringrift.learn.journal import Journal
     from ringrift.learn.run import LearnError, LearningRun
     from ringrift.learn.start import build_run_settings, create_or_resume_run
-    from ringrift.node.runtime.clock import EventLoopClock, WorkingClock
-    from ringrift.node.runtime.limits import detect_usable_cores
 
     if minutes is not None and not 0 < minutes < 1e6:
         raise UserError(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.")

@@ -117,7 +117,7 @@ def serve(
 
     import trio
 
-    from ringrift.node.runtime.limits import raise_open_file_limit
+    from ringrift.base.limits import raise_open_file_limit
     from ringrift.node.runtime.reporting import logging_to
     from ringrift.ops.models import announce_compilation
     from ringrift.serve.follower import ModelFollower
@@ -157,7 +157,7 @@ def serve(
 
 
 def _plan_memory(workers: int | None) -> MemoryPlan:
-    from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
+    from ringrift.base.limits import detect_usable_cores, detect_usable_memory
 
     plan = plan_memory(detect_usable_memory().total_bytes, detect_usable_cores(), workers)
     if (shortage := plan.describe_shortage()) is not None:

@@ -96,7 +96,7 @@ def sim(
         _replay(setup, replay, verbose=verbose)
     if verbose:
         raise UserError("--verbose requires --replay SEED.")
-    from ringrift.node.runtime.limits import detect_usable_cores
+    from ringrift.base.limits import detect_usable_cores
 
     started = time.monotonic()
     summary = _run_campaign(setup, range(first, first + seeds), jobs or detect_usable_cores())

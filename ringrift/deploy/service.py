@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.base.processes import PYTHON
 from ringrift.deploy import service_systemd
 from ringrift.deploy.service_launchd import Launchd
@@ -25,7 +26,6 @@ from ringrift.deploy.service_spec import (
     ServiceStatus,
 )
 from ringrift.deploy.service_systemd import Systemd
-from ringrift.node.runtime.disk import RealDisk, write_atomically
 
 
 class InstallResult(msgspec.Struct, frozen=True):

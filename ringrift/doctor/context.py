@@ -14,6 +14,7 @@ import psutil
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.caches import CacheError, build_cache_environment
+from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.client import Client, ClientError, NotRunningError, Remote
 from ringrift.doctor.check import (
     Finding,
@@ -29,7 +30,6 @@ from ringrift.location.contents import holds_user_credentials, is_member, is_uns
 from ringrift.location.join_addresses import load_join_addresses
 from ringrift.location.paths import PathError
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.wire.decoding import json_decoder

@@ -8,13 +8,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ringrift.base.format import format_size, plural
+from ringrift.base.limits import detect_usable_cores
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.doctor.gpu_worth import describe_worth
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, summarize_results
-from ringrift.node.runtime.limits import detect_usable_cores
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.check import Stage, StageResult
 from ringrift.wire.presets import PARAMETERS

@@ -16,6 +16,7 @@ from ringrift.base.caches import (
     temporary_cache_path,
 )
 from ringrift.base.format import format_size, plural
+from ringrift.base.limits import detect_usable_cores, detect_usable_memory
 from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.machine import detect_machine
 from ringrift.deploy.agent.software import COMPLETE
@@ -23,7 +24,6 @@ from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, 
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
-from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 
 GB = 1_000_000_000
 MIN_MEMORY_BYTES = 2 * GB  # A job process needs about 1 GB with PyTorch loaded.

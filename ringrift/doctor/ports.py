@@ -7,10 +7,10 @@ from pathlib import Path
 
 import psutil
 
+from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.client import Client, ClientError, NotRunningError, RefusedError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
-from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.listen import LOOPBACK, is_local_address, list_listen_addresses
 
 RECENT_RESTART_S = 300.0

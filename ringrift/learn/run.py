@@ -18,6 +18,7 @@ from signal import Signals
 import psutil
 from msgspec import UNSET
 
+from ringrift.base.clock import Clock
 from ringrift.learn.events import (
     CpuTimeUsed,
     Event,
@@ -40,7 +41,6 @@ from ringrift.node.node import Node
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
 from ringrift.train.base.artifacts import write_file

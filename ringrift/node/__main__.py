@@ -12,6 +12,8 @@ from functools import partial
 import structlog
 import trio
 
+from ringrift.base.clock import EventLoopClock, MonotonicClock, SystemClock
+from ringrift.base.disk import DiskFullError
 from ringrift.base.privacy import private_by_default
 from ringrift.base.writing import is_disk_full
 from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
@@ -26,8 +28,6 @@ from ringrift.node.lifecycle.restarts import (
 )
 from ringrift.node.node import Node
 from ringrift.node.runtime.allocator import release_free_memory_periodically, use_single_arena
-from ringrift.node.runtime.clock import EventLoopClock, MonotonicClock, SystemClock
-from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable

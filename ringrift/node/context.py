@@ -5,6 +5,7 @@ import random
 import secrets
 from dataclasses import dataclass, field, fields
 
+from ringrift.base.clock import AwakeClock, ThreadRunner
 from ringrift.node.controllers import create_lease_table
 from ringrift.node.data.history import Recorder
 from ringrift.node.health.host import HostMonitor
@@ -23,7 +24,6 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.activity import Activity
-from ringrift.node.runtime.clock import AwakeClock, ThreadRunner
 from ringrift.node.runtime.loops import RestartPolicy, Supervisor
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.service import Service

@@ -11,6 +11,7 @@ from http import HTTPStatus
 import httpx
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.base.errors import as_user_error
 from ringrift.base.format import join_names
 from ringrift.client.addresses import peer_url, tls_context
@@ -21,7 +22,6 @@ from ringrift.node.membership import mdns
 from ringrift.node.membership.addresses import InvalidSeedError, list_local_addresses, parse_seeds
 from ringrift.node.membership.discovery import select_interfaces
 from ringrift.node.membership.tailscale import TailscaleError, query_tailscale
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.settings import Settings
 from ringrift.wire import certificates
 from ringrift.wire.join import MAX_JOIN_BYTES, Place

@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from ringrift.base.errors import UserError
+from ringrift.base.lock import LockHeldError
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.location.contents import (
     holds_node,
@@ -16,7 +17,6 @@ from ringrift.location.contents import (
 from ringrift.location.locate import Need, locate_usable
 from ringrift.location.paths import NodePaths, PathError
 from ringrift.node.runtime.directory import lock_data_directory
-from ringrift.node.runtime.lock import LockHeldError
 from ringrift.node.runtime.start_hold import hold_start
 from ringrift.ops import Reporter
 from ringrift.ops.node_processes import find_node_processes, is_node_expected

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import trio
 
+from ringrift.base.clock import AwakeClock, EventLoopClock
 from ringrift.base.errors import UserError, as_user_error
 from ringrift.base.format import plural
+from ringrift.base.limits import detect_usable_cores
 from ringrift.engine.config import Config, EngineError
-from ringrift.node.runtime.clock import AwakeClock, EventLoopClock
-from ringrift.node.runtime.limits import detect_usable_cores
 from ringrift.ops import Reporter
 from ringrift.ops.match_runner import MatchError, MatchPlan, MatchRunner, merge_results
 from ringrift.ops.match_store import (

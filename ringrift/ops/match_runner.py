@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.base.processes import PYTHON
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.wire.job import (
     GAMES_UNIT,

@@ -17,10 +17,10 @@ import psutil
 
 from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
+from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.location.roots import list_roots
 from ringrift.node.data.stranded import read_report
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.ops import Reporter
 from ringrift.wire.text import printable
 

@@ -153,12 +153,12 @@ def read_stopped_node(data: Path) -> StoppedNode:
     Raises:
         ModelUnavailableError: The directory holds no node, or is unreadable or damaged.
     """
+    from ringrift.base.clock import SystemClock
     from ringrift.node.api.shard_listing import list_shards
     from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log
     from ringrift.node.model_list import load_model_list
     from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
     from ringrift.node.raft.log import LogCorruptError
-    from ringrift.node.runtime.clock import SystemClock
     from ringrift.node.state.formats import FormatError
 
     def reject_shard_query(query: ShardQuery) -> ShardsView:

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.lock import DirectoryLock
 from ringrift.doctor import runner
 from ringrift.doctor.catalog import CHECKS
-from ringrift.node.runtime.lock import DirectoryLock
 from tests.support.cli import ringrift
 from tests.support.doctor_site import Site, open_site
 from tests.support.paths import ROOT

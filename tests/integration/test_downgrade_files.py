@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
+from ringrift.base.disk import RealDisk
 from ringrift.engine.config import Config
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.train.data import shards
 from ringrift.train.network.network import initial_network
@@ -28,7 +28,7 @@ from ringrift.engine.config import Config
 from ringrift.node.raft.storage import Storage
 from ringrift.train.records import read_shard
 from ringrift.train.weights import load_weights
-from ringrift.node.runtime.disk import RealDisk
+from ringrift.base.disk import RealDisk
 
 log, cluster_id, digest, shard, model = sys.argv[1:]
 _, recovered = Storage.recover(RealDisk(Path(log)), cluster_id, "n")

@@ -13,6 +13,8 @@ import psutil
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.learn.events import (
     Event,
     MatchFailed,
@@ -31,8 +33,6 @@ from ringrift.learn.start import StartError, build_run_settings, create_or_resum
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.commands import ImportNetwork, JoinMember
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done

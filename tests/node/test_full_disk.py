@@ -10,13 +10,13 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from ringrift.base.disk import DiskFullError, RealDisk
 from ringrift.doctor.machine import check_disk
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.health.host import HostMonitor
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.runtime import disk_space, log_reserve
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import DiskFullError, RealDisk
 from ringrift.node.runtime.disk_space import DiskSpace
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import NodeSettings, Settings

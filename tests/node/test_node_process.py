@@ -15,10 +15,10 @@ import psutil
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, read_profile_name
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import RestartNode, SetNodeMode
 from tests.support.blocking import run_inline

@@ -18,6 +18,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
@@ -27,7 +28,6 @@ from ringrift.node.lifecycle.options import Options
 from ringrift.node.net import local_peer
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.node import Node
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, write_identity
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.service import Service

@@ -8,9 +8,9 @@ from pathlib import Path
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state.models import Verdict

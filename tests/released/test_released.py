@@ -10,6 +10,8 @@ import pytest
 import trio
 from msgspec import UNSET, UnsetType, defstruct
 
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
 from ringrift.learn.journal_sync import find_missing_events
@@ -25,9 +27,7 @@ from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.ready import HardState, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import formats
 from ringrift.node.state.commands import JoinMember, decode_command, encode_command

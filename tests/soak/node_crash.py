@@ -23,13 +23,13 @@ from pathlib import Path
 import psutil
 import trio
 
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.client import Client, ClientError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, start_next_boot
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
 from ringrift.train.data.shards import read_shard

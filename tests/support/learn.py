@@ -4,6 +4,7 @@ import sys
 import time
 from pathlib import Path
 
+from ringrift.base.clock import WorkingClock
 from ringrift.learn.events import (
     CpuTimeUsed,
     Event,
@@ -17,7 +18,6 @@ from ringrift.learn.journal import Journal
 from ringrift.learn.progress import Progress, replay_events
 from ringrift.learn.run import LearningRun
 from ringrift.learn.start import build_run_settings, create_or_resume_run
-from ringrift.node.runtime.clock import WorkingClock
 from tests.support.paths import FAKE_JOB
 
 SETTINGS = Settings(config="hex8_2p", seed=7)

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from ringrift import builtin
+from ringrift.base.clock import Clock
 from ringrift.base.format import plural
 from ringrift.node.api.cpu_title import build_cpu_title_change, describe_title_changes, find_holders
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
@@ -33,7 +34,6 @@ from ringrift.node.pipeline.cluster.devices import get_lookahead_feature
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands
 from ringrift.node.state.commands import AddWork, Command, CommandError

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import trio
 from msgspec.structs import replace
 
+from ringrift.base.clock import Clock
 from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.changes import StatusChangeDetector
@@ -16,7 +17,6 @@ from ringrift.node.health.reachability import Reachability
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.activity import Activity
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.views import ModelsView, StatusView

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.net.access import RequestError, decode_body
 from ringrift.node.net.pairing import JoinTicket
-from ringrift.node.runtime.clock import Clock
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import JoinRequestView
 

@@ -12,6 +12,7 @@ from functools import partial
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.model_list import SavedModelList, build_saved_list
 from ringrift.node.pipeline.models.ratings import (
     ModelCatalog,
@@ -23,7 +24,6 @@ from ringrift.node.pipeline.models.ratings import (
     snapshot_registry,
 )
 from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import list_holders

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.clock import Clock
 from ringrift.node.net.access import Access, ApiRoute, json_response
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.token_views import TOKEN_ID_LENGTH, TokensView, TokenView
 

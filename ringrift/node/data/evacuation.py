@@ -10,13 +10,13 @@ from pathlib import Path
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data.departure import DepartureRule, explain_obstacle
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.state import ClusterState

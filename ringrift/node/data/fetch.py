@@ -16,6 +16,7 @@ import httpx
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import plural
 from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter, is_sha256
 from ringrift.node.data.transfer import (
@@ -25,7 +26,6 @@ from ringrift.node.data.transfer import (
     SourceSelector,
     locate_blob,
 )
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.certificates import Subject

@@ -17,9 +17,9 @@ import msgspec
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data import attempts
 from ringrift.node.raft.replica import EntryCursor, FeedBehindError, Replica
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied

@@ -14,10 +14,10 @@ from typing import Annotated, Literal
 import msgspec
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.net.access import RequestError, decode_body
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
 

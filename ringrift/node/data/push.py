@@ -14,12 +14,12 @@ import httpx
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.health.codes import upload_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState

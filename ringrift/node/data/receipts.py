@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from ringrift.base.clock import Clock
 from ringrift.node.data.transfer import locate_blob
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.state import ClusterState

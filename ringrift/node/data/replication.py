@@ -12,6 +12,7 @@ from itertools import islice
 
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import plural
 from ringrift.node.data.backup.contents import select_essential_files
 from ringrift.node.data.blobs import BlobError, BlobStore
@@ -29,7 +30,6 @@ from ringrift.node.data.transfer import locate_blob
 from ringrift.node.membership.liveness import REPLICATION_TIMEOUT_S, find_down_nodes
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.members import Member

@@ -22,6 +22,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data.blobs import BlobStore, BlobWriter, ContentMismatchError, is_sha256
 from ringrift.node.net.access import (
     Access,
@@ -31,7 +32,6 @@ from ringrift.node.net.access import (
     json_response,
     parse_unsigned,
 )
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk_space import get_free_disk_bytes
 
 MAX_DOWNLOADS = 8

@@ -10,11 +10,11 @@ from typing import Final, NoReturn
 import trio
 
 from ringrift.base.arguments import convert_arguments
+from ringrift.base.clock import AwakeClock, Clock
 from ringrift.node.hashgraph.agreement import Agreement
 from ringrift.node.hashgraph.consensus import Consensus
 from ringrift.node.hashgraph.graph import Graph
 from ringrift.node.hashgraph.participant import Participant
-from ringrift.node.runtime.clock import AwakeClock, Clock
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES, InvalidEventError
 from ringrift.wire.signing import SigningKey
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import msgspec
 import psutil
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import format_size
+from ringrift.base.limits import PSUTIL_ERRORS, detect_usable_memory, get_open_file_limit
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.macos import detect_max_memory_tier, read_kernel_tier
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
-from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
+from ringrift.base.clock import Clock
 from ringrift.node.pipeline.shared import SHARED_SECTIONS
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.conflicts import Conflict, find_conflicts
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.settings import Settings

@@ -17,6 +17,9 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.base.clock import BlockingRunner, Clock, ThreadRunner
+from ringrift.base.limits import raise_open_file_limit
+from ringrift.base.lock import DirectoryLock
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
@@ -35,7 +38,6 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -47,9 +49,7 @@ from ringrift.node.runtime.directory import (
 )
 from ringrift.node.runtime.guarded_disk import GuardedDisk
 from ringrift.node.runtime.known_secrets import find_node_secrets
-from ringrift.node.runtime.limits import raise_open_file_limit
 from ringrift.node.runtime.listen import is_local_address, list_listen_addresses
-from ringrift.node.runtime.lock import DirectoryLock
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.node.state.formats import FormatError

@@ -15,6 +15,7 @@ import errno
 import shutil
 from pathlib import Path
 
+from ringrift.base.disk import Disk, DiskFullError, RealDisk
 from ringrift.base.writing import fsync_path
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
@@ -25,7 +26,6 @@ from ringrift.node.raft.storage import (
     read_vote,
 )
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
-from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry

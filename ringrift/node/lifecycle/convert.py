@@ -17,6 +17,7 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
+from ringrift.base.disk import RealDisk
 from ringrift.base.writing import fsync_path
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
@@ -25,7 +26,6 @@ from ringrift.node.net import credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands
 from ringrift.node.state.results import Refused, SessionLost
 from ringrift.wire import certificates

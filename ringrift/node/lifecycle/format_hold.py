@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ringrift.base.bounded import read_bounded
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.text import decode_text
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state import formats
 from ringrift.wire.reports import FormatHoldReport, shorten

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import structlog
 
+from ringrift.base.clock import BlockingRunner
 from ringrift.base.writing import PRIVATE, atomic_write
 from ringrift.node.api.routes import frame_chunks
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import BlockingRunner
 from ringrift.node.state.commands import Command, RaiseFormat
 from ringrift.node.state.state import ClusterState
 

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 import msgspec
 from msgspec import UNSET
 
+from ringrift.base.clock import Clock
+from ringrift.base.limits import detect_usable_cores, detect_usable_memory
 from ringrift.build import build_id
 from ringrift.node.health.host import torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.profile import sanitize_name
 from ringrift.node.runtime.settings import GpuSettings, Settings, WorkerSettings

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.base.writing import create_directory, fsync_path
 from ringrift.builtin.history import count_builtin_games
 from ringrift.location.contents import holds_standalone_node
@@ -18,7 +19,6 @@ from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"

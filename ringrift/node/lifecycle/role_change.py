@@ -10,6 +10,8 @@ from dataclasses import dataclass
 
 import msgspec
 
+from ringrift.base.clock import Clock
+from ringrift.base.disk import RealDisk
 from ringrift.base.format import plural
 from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
 from ringrift.node.membership.member_state import SoftStateRecord
@@ -18,9 +20,7 @@ from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds

@@ -26,6 +26,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ringrift.base.caches import CacheError, build_cache_environment
+from ringrift.base.clock import AwakeClock, Clock, EventLoopClock
+from ringrift.base.limits import raise_open_file_limit
 from ringrift.base.privacy import private_by_default
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
@@ -46,9 +48,7 @@ from ringrift.node.lifecycle.restarts import (
 from ringrift.node.net.access import json_response
 from ringrift.node.net.owner_only import OwnerOnly, is_stranger
 from ringrift.node.net.server import bind_when_available, serve
-from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
-from ringrift.node.runtime.limits import raise_open_file_limit
 from ringrift.node.runtime.listen import LOOPBACK
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy

@@ -8,10 +8,10 @@ import trio
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ringrift.base.clock import Clock
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.replica import NotLeaderError, Replica
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import Clock
 
 REQUEST_TIMEOUT_S = 5.0
 TRANSFER_TIMEOUT_S = 3.0

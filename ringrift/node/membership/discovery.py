@@ -10,12 +10,12 @@ from functools import partial
 import trio
 
 from ringrift.base.backoff import compute_backoff_s
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import plural
 from ringrift.node.membership import tailscale
 from ringrift.node.membership.addresses import AddressBook, Hint, list_local_addresses, parse_seeds
 from ringrift.node.membership.mdns import Announcement, Mdns, MdnsError, ServiceCache
 from ringrift.node.membership.tailnet_machine import TailnetMachine
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import DiscoverySettings
 

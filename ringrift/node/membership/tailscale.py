@@ -12,10 +12,10 @@ from functools import partial
 import msgspec
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.base.format import format_limit
 from ringrift.node.membership.addresses import Hint
 from ringrift.node.membership.tailnet_machine import TailnetMachine
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.wire.decoding import json_decoder
 

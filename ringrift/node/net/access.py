@@ -32,7 +32,7 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import NODE_ROLES
 from ringrift.node.state.state import ClusterState

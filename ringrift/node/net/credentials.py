@@ -23,13 +23,13 @@ import structlog
 from cryptography import x509
 
 from ringrift.base.backoff import compute_backoff_s
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net.access import REISSUE_PATH, RENEW_PATH, RequestError, check_membership
 from ringrift.node.net.mesh import Address
 from ringrift.node.net.racing import race_addresses
 from ringrift.node.net.tls import TlsContexts
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import NODE_ROLES, Role
 from ringrift.node.state.state import ClusterState

@@ -5,10 +5,10 @@ from contextlib import suppress
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.mesh import Dial
 from ringrift.node.net.pending import PendingRequests
-from ringrift.node.runtime.clock import Clock
 from ringrift.wire import peer as p
 from ringrift.wire.join import Place
 

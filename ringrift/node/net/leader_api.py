@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
@@ -25,7 +26,6 @@ from ringrift.node.raft.replica import (
     ReplicaStoppedError,
 )
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.commands import Command, CommandError, decode_command, encode_command
 from ringrift.node.state.results import Result
 from ringrift.wire import peer as p

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.clock import Clock
 from ringrift.base.format import join_names
 from ringrift.base.quorum import count_quorum
 from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState

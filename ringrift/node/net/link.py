@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 import msgspec
 import trio
 
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.wire import peer as p
 from ringrift.wire.peer import PeerMessage

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.node.runtime.limits import PSUTIL_ERRORS
+from ringrift.base.limits import PSUTIL_ERRORS
 
 FORWARDERS = ("tailscaled",)
 SSH_SERVERS = ("sshd", "dropbear")

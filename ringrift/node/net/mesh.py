@@ -19,12 +19,12 @@ from dataclasses import dataclass, field
 import structlog
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.health.codes import link_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.link import Link, LinkClosedError, LinkError
 from ringrift.node.net.racing import race_addresses
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.state.members import MAX_RELAYS, Member

@@ -13,6 +13,7 @@ import trio
 from starlette.types import ASGIApp
 
 from ringrift import __version__
+from ringrift.base.clock import Clock
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.membership.addresses import (
     MAX_ADDRESSES,
@@ -37,7 +38,6 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS, Timing
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import PeersSettings

@@ -17,11 +17,11 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from ringrift.base.clock import Clock, SystemClock
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
 from ringrift.node.net.query_channel import QueryChannel
-from ringrift.node.runtime.clock import Clock, SystemClock
 from ringrift.node.state.members import MAX_RELAYS
 from ringrift.wire import peer as p
 

@@ -5,8 +5,8 @@ from typing import TypeVar
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.membership.addresses import Address
-from ringrift.node.runtime.clock import Clock
 
 STAGGER_S = 0.5
 """An address's head start. It covers the TCP and TLS handshakes between continents."""

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.net.link import Link
 from ringrift.node.net.peers import NodeAddress, Peers, Reachability
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.state import ClusterState

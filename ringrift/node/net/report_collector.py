@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 import structlog
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.health.reports import ClaimKey, ReceivedReport
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import NodeQueries
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire import reports as r
 

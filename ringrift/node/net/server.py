@@ -29,8 +29,8 @@ from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.limits import PSUTIL_ERRORS, get_open_file_limit
+from ringrift.base.clock import Clock
+from ringrift.base.limits import PSUTIL_ERRORS, get_open_file_limit
 from ringrift.node.runtime.listen import is_local_address
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile

@@ -8,7 +8,7 @@ from email.utils import parsedate_to_datetime
 import httpx
 
 from ringrift import __version__
-from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport
 

@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from ringrift.node.runtime.disk import Disk, DiskFullError
+from ringrift.base.disk import Disk, DiskFullError
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.raft import MAX_COMMAND_BYTES, MAX_VOTERS, Entry, Voters
 

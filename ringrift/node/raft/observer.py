@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.raft.replica import (
     DiscardedRows,
     EntryCursor,
@@ -18,7 +19,6 @@ from ringrift.node.raft.replica import (
     ReplicaError,
     ReplicaStoppedError,
 )
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.commands import CommandError
 from ringrift.node.state.results import Applied
 from ringrift.node.state.snapshot import Loader, SnapshotError

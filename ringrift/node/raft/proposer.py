@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.raft.replica import (
     CommandLog,
     CommitResult,
@@ -11,7 +12,6 @@ from ringrift.node.raft.replica import (
     OutcomeUnknownError,
     ReplicaError,
 )
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.commands import Command, OpenSession
 from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.node.state.sessions import WINDOW

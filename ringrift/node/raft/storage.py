@@ -30,6 +30,7 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec.structs import replace
 
+from ringrift.base.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
 from ringrift.node.raft.log import (
     CORRUPTION_ADVICE,
     HEADER_BYTES,
@@ -41,7 +42,6 @@ from ringrift.node.raft.log import (
 )
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.replica import DiscardedRows
-from ringrift.node.runtime.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
 from ringrift.node.state.state import ClusterState

@@ -15,6 +15,8 @@ from typing import Protocol
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.base.disk import Disk, DiskFullError
 from ringrift.node.raft.core import ChangeRefusedError, Proposal
 from ringrift.node.raft.log import SEGMENT_BYTES
 from ringrift.node.raft.ready import (
@@ -46,8 +48,6 @@ from ringrift.node.raft.voter_core import (
     Step,
     VoterCore,
 )
-from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.disk import Disk, DiskFullError
 from ringrift.node.state.commands import ChangeVoters, Command, encode_command
 from ringrift.node.state.snapshot import Loader, SnapshotError
 from ringrift.node.state.state import ClusterState

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.runtime.loops import Wakeup
 
 IDLE_AFTER_S = 15.0

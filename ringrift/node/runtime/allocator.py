@@ -7,7 +7,7 @@ grow well beyond its live data. These functions have no effect with other C libr
 
 import ctypes
 
-from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.base.clock import BlockingRunner, Clock
 
 RELEASE_INTERVAL_S = 30.0
 _M_ARENA_MAX = -8  # From <malloc.h>.

@@ -13,14 +13,14 @@ from typing import Annotated
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.disk import RealDisk, write_atomically
+from ringrift.base.lock import DirectoryLock, LockError
 from ringrift.base.privacy import make_private
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
 from ringrift.location.accounts import require_owner
 from ringrift.location.paths import NodePaths, PathError
 from ringrift.location.roots import remember_root
-from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.node.runtime.lock import DirectoryLock, LockError
 from ringrift.node.runtime.profile import absolute_profile
 from ringrift.node.runtime.settings import Settings
 from ringrift.wire.decoding import json_decoder

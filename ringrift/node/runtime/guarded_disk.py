@@ -7,8 +7,8 @@ durable.
 import threading
 from pathlib import Path
 
-from ringrift.node.runtime.disk import TEMP_SUFFIX, RealDisk
-from ringrift.node.runtime.lock import is_open_at
+from ringrift.base.disk import TEMP_SUFFIX, RealDisk
+from ringrift.base.lock import is_open_at
 
 
 class LogLostError(OSError):

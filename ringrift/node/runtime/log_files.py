@@ -8,8 +8,8 @@ from contextlib import suppress
 from io import TextIOWrapper
 from pathlib import Path
 
+from ringrift.base.lock import is_open_at
 from ringrift.base.writing import append_lines
-from ringrift.node.runtime.lock import is_open_at
 
 FILE_BYTES = 5_000_000
 FILES_KEPT = 4

@@ -16,7 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.wire.problems.kinds import LOOP_FAILS
 from ringrift.wire.redaction import REDACTOR

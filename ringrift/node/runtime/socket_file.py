@@ -7,7 +7,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from ringrift.node.runtime.clock import Clock, SystemClock
+from ringrift.base.clock import Clock, SystemClock
 
 POLL_INTERVAL_S = 1.0
 

@@ -2,8 +2,8 @@
 
 import errno
 
+from ringrift.base.lock import LockHeldError
 from ringrift.node.runtime.directory import MountError
-from ringrift.node.runtime.lock import LockHeldError
 
 TEMPORARY_ERRNOS = frozenset(
     {

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.base.writing import write_private_file
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
@@ -19,7 +20,6 @@ from ringrift.node.health.alerts.notifier import MAX_FAILURES, AlertNotifier, Ca
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
-from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.decoding import json_decoder, msgpack_decoder

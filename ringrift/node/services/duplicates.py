@@ -16,13 +16,13 @@ import structlog
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.clock import Clock
+from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import Access, ApiRoute, json_response
 from ringrift.node.net.credentials import RenewalError, send_peer_request
 from ringrift.node.net.peers import Peers
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
-from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.state.members import Boot

@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable
 from functools import partial
 
+from ringrift.base.clock import ThreadRunner
 from ringrift.node.api.routes import ActionCallback
 from ringrift.node.context import NodeContext
 from ringrift.node.health.codes import RESTART_LOOP
@@ -12,7 +13,6 @@ from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.lifecycle.restarts import EXIT_RESTART
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
-from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.profile import absolute_profile

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
+from ringrift.base.clock import MonotonicClock
 from ringrift.node.context import NodeContext
-from ringrift.node.runtime.clock import MonotonicClock
 from ringrift.node.runtime.loops import IDLE_LAG_INTERVAL_S, LagWatchdog, Loop
 from ringrift.node.service import Service
 from ringrift.wire.events import EventLoopBlocked

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from ringrift.base.clock import Clock
 from ringrift.node.context import NodeContext
 from ringrift.node.controllers import ControlContext, Controller, build_controllers
 from ringrift.node.health.disks import find_crowded_nodes
@@ -16,7 +17,6 @@ from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
-from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups

@@ -6,12 +6,12 @@ from contextlib import suppress
 
 import psutil
 
+from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.base.writing import write_private_file
 from ringrift.node.context import NodeContext
 from ringrift.node.health.host import torch_can_use_gpus
 from ringrift.node.lifecycle import self_restart
 from ringrift.node.lifecycle.environment.turns import MIN_REDUNDANT_VOTERS, reason_to_wait
-from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.worker.devices import select_visible_gpus

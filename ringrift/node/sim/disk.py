@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ringrift.node.runtime.disk import DiskFullError
+from ringrift.base.disk import DiskFullError
 
 SECTOR = 64
 """The atomic write size in bytes. It is small so that even short records can be torn."""

@@ -8,6 +8,7 @@ from typing import TypeVar, cast
 import trio
 from msgspec.structs import replace
 
+from ringrift.base.disk import DiskFullError
 from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError
 from ringrift.node.raft.ready import DiskTask, WriteLog
@@ -15,7 +16,6 @@ from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Repl
 from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.raft.voter import DiskWriter, Limits, Voter
 from ringrift.node.raft.voter_core import ProposalCommitted, ReadBarrier, RequestResult, Step
-from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.sim.checkers.history import Violation, unwrap_error_group, wrap_unexpected_error
 from ringrift.node.sim.clients import (
     Propose,

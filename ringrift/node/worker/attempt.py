@@ -15,14 +15,14 @@ import trio
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import format_size
+from ringrift.base.limits import detect_usable_memory
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk_space import get_free_disk_bytes
-from ringrift.node.runtime.limits import detect_usable_memory
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
     Command,

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.runtime.clock import AwakeClock
+from ringrift.base.clock import AwakeClock
 from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.wire.check import Stage, StageResult

@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 import structlog
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import write_private_file
 from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import FailCheck, PassCheck

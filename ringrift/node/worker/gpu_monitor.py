@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.runtime.gpu_features import FALLBACKS
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.worker.devices import GpuAllocator

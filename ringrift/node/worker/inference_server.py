@@ -13,9 +13,9 @@ from typing import Final, NoReturn
 import structlog
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.base.processes import PYTHON
 from ringrift.node.net.server import bind_unix
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator

@@ -17,7 +17,7 @@ import msgspec
 import structlog
 import trio
 
-from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_records import clip_line, encode_record
 from ringrift.wire.job import JobSpec, Progress, format_unit

@@ -17,13 +17,13 @@ import msgspec
 import structlog
 import trio
 
+from ringrift.base.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.base.format import format_duration, format_size
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.pipeline.cluster.scaling import is_mature
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
-from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState

@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from ringrift.node.runtime.clock import Clock
+from ringrift.base.clock import Clock
 from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.node.worker.stall import REPORT_FRACTION, StallDetector, measure_cpu_usage

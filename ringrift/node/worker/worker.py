@@ -11,12 +11,12 @@ import structlog
 import trio
 from msgspec import UNSET
 
+from ringrift.base.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.node.health.resilience import MemoryEmergency
 from ringrift.node.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
-from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (

@@ -25,10 +25,10 @@ import psutil
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings

@@ -14,13 +14,13 @@ from importlib import metadata
 from pathlib import Path
 
 from ringrift.base.bounded import MIB, open_bounded
+from ringrift.base.limits import detect_machine_memory
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.connection.failover import NodeConnection
 from ringrift.node.runtime.directory import read_identity, read_profile_name
-from ringrift.node.runtime.limits import detect_machine_memory
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.runtime.profile import load_settings

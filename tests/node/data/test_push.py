@@ -9,11 +9,11 @@ import pytest
 import trio
 from starlette.requests import Request
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data import server
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.server import UploadHandler
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from tests.support.node.data.blob_cluster import (
     BlobCluster,
     BlobNode,

@@ -9,13 +9,13 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.cli.main import exit_on_error
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import credentials
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
 from ringrift.node.runtime.profile import load_settings
 from ringrift.ops.startup import check_start

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.disk import Disk, DiskFullError, RealDisk
 from ringrift.node.lifecycle.cluster_switch import (
     DRAFT,
     finish_cluster_switch,
@@ -27,7 +28,6 @@ from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState
 from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
-from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken

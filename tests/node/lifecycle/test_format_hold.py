@@ -6,8 +6,8 @@ import pytest
 import trio
 import trio.testing
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.lifecycle.format_hold import POLL_INTERVAL_S, FormatHold
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.state.formats import NEWEST
 from tests.support.blocking import run_inline
 

@@ -14,6 +14,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle.create import (
@@ -29,7 +30,6 @@ from ringrift.node.net.joining import JoinHandler, build_join_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
 from ringrift.wire import certificates

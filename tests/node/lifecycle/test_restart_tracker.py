@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from ringrift.base.clock import WorkingClock
 from ringrift.node.lifecycle.restarts import (
     LIVENESS_TIMEOUT_S,
     STARTUP_TIMEOUT_S,
@@ -14,7 +15,6 @@ from ringrift.node.lifecycle.restarts import (
     describe_exit_code,
     is_planned_restart,
 )
-from ringrift.node.runtime.clock import WorkingClock
 from ringrift.node.runtime.loops import RestartPolicy
 
 

@@ -9,11 +9,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.lifecycle.role_change import RoleChange, desired_identity, prepare_next_boot
 from ringrift.node.raft import storage
 from ringrift.node.raft.replica import NotLeaderError, Replica
 from ringrift.node.runtime.directory import Identity, NodePaths
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState

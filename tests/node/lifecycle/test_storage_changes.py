@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.disk import write_atomically
 from ringrift.node.lifecycle.environment.storage import StorageMonitor
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
@@ -20,7 +21,6 @@ from ringrift.node.runtime.directory import (
     lock_data_directory,
     start_next_boot,
 )
-from ringrift.node.runtime.disk import write_atomically
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.preflight import find_unusable, require_usable
 from ringrift.wire import certificates

@@ -12,6 +12,7 @@ import httpx
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.client import tls_context
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.push import Pusher
@@ -19,7 +20,6 @@ from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.credentials import send_peer_request
 from ringrift.node.net.tls import TlsDialer
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy

@@ -11,12 +11,12 @@ import httpx
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.client import AsyncClient, Remote
 from ringrift.node.health.quorum import diagnose_consensus
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.reissue import ReissueHandler
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState

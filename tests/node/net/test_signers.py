@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.net import credentials as own
 from ringrift.node.net.signers import SignerRequester
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire import certificates
 from tests.support.blocking import run_inline

@@ -14,10 +14,10 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.mesh import ConnectionPolicy, Mesh
 from ringrift.node.net.tls import PeerPort, TlsDialer
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.wire import peer as p
 from ringrift.wire.certificates import Subject, encode_certificates
 from ringrift.wire.raft import TimeoutNow

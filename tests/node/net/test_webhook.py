@@ -7,9 +7,9 @@ from contextlib import suppress
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.net import webhook
 from ringrift.node.net.webhook import Webhook, WebhookError
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.wire.proxy import parse_proxy
 from tests.support.node.net.authority import Certificates
 from tests.support.node.net.peer_server import reserve_closed_port

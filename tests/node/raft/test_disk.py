@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk, write_atomically
+from ringrift.base.disk import Disk, DiskFullError, RealDisk, write_atomically
 from ringrift.node.sim.disk import SECTOR, MemoryDisk
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.disk import RealDisk
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import CLUSTER_ID

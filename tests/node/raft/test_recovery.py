@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 
+from ringrift.base.disk import DiskFullError
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
     RECOVERY_BATCH_ENTRIES,
@@ -16,7 +17,6 @@ from ringrift.node.raft.storage import (
     recover_in_steps,
     write_vote,
 )
-from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.wire.raft import MAX_VOTERS, Entry, Voters
 from tests.support.crashing_disk import CrashingDisk, PowerCut

@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.base.disk import Disk
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.proposer import Proposer, SessionLostError
 from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
 from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import Disk
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.services.replica import ReplicaRunner
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk

@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
+from ringrift.base.disk import DiskFullError
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import Storage, read_vote
-from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.snapshot import SnapshotError
 from tests.support.crashing_disk import CrashingDisk, PowerCut

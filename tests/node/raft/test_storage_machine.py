@@ -14,9 +14,9 @@ import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
+from ringrift.base.disk import DiskFullError
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
-from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, NoOp, encode_command
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters

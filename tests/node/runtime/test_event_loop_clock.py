@@ -4,7 +4,7 @@ import time
 
 import trio
 
-from ringrift.node.runtime.clock import AwakeClock, EventLoopClock
+from ringrift.base.clock import AwakeClock, EventLoopClock
 
 
 def test_freeze_does_not_expire_timeouts() -> None:

@@ -10,11 +10,11 @@ import psutil
 import pytest
 import trio
 
+from ringrift.base.limits import detect_usable_memory
 from ringrift.doctor.machine import check_memory
 from ringrift.node.health import host
 from ringrift.node.membership.tailscale import parse_tailscale_status
 from ringrift.node.runtime.directory import NodePaths, PathError
-from ringrift.node.runtime.limits import detect_usable_memory
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.preflight import require_usable
 from ringrift.node.runtime.settings import NodeSettings

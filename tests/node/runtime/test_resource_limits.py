@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.limits import (
+from ringrift.base.limits import (
     MAX_OPEN_FILES,
     Memory,
     ResourceLimits,

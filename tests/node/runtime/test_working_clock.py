@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from ringrift.node.runtime.clock import WorkingClock
+from ringrift.base.clock import WorkingClock
 
 
 def test_clock_advance_is_capped_after_long_pause(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.raft.log import Log
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused

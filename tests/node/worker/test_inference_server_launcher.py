@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.node.runtime.clock import SystemClock
+from ringrift.base.clock import SystemClock
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.worker.inference_server import InferenceServerExitError, InferenceServerLauncher
 from ringrift.train.inference.serving import socket_name

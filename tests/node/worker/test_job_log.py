@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.node.runtime.clock import SystemClock
+from ringrift.base.clock import SystemClock
 from ringrift.node.runtime.job_log_files import MAX_FILE_BYTES, JobLogFiles
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.worker.job_log import MAX_RAW_LINE_BYTES, JobLog

@@ -12,9 +12,9 @@ import psutil
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard

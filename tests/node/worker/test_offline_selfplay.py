@@ -11,10 +11,10 @@ import msgspec
 import pytest
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state import commands as c

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.node.runtime.clock import SystemClock
+from ringrift.base.clock import SystemClock
 from ringrift.node.worker.process import DRAIN_TIMEOUT_S, MAX_LINE_BYTES, JobProcess, ProcessLimits
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, SelfplayJob, ShardWritten
 from tests.support.paths import FAKE_JOB

@@ -9,8 +9,8 @@ import pytest
 import torch
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.engine.config import Config
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.train import job as job_process

@@ -9,12 +9,12 @@ from pathlib import Path
 import structlog
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import is_or_are, plural
 from ringrift.node.data.backup.receipt import check_destination, read_receipt
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError, ObjectLostError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError
-from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.wire.decoding import json_decoder
 
 RECEIPT_FILE = "backup.json"

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.api.routes import frame_chunks
 from ringrift.node.data.backup.contents import list_older_champions, list_required_files
 from ringrift.node.data.backup.inventory import Inventory
@@ -31,7 +32,6 @@ from ringrift.node.data.backup.scrub import Findings, Scrubber
 from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_games
 from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state.state import ClusterState

@@ -15,8 +15,8 @@ from pathlib import Path
 import trio
 
 import ringrift
+from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.processes import PYTHON, existing_cwd
-from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.problems import kinds

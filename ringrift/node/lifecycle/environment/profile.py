@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from functools import partial
 
-from ringrift.node.runtime.clock import Clock, ThreadRunner
+from ringrift.base.clock import Clock, ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.profile import load_settings

@@ -8,12 +8,12 @@ import msgspec
 import trio
 from trio.testing import MockClock
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation.evidence import MODELS_PER_FILE
 from ringrift.node.pipeline.training.retirement import MAX_KEPT_MODELS
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.jobs import DEFECT_ELO, HEURISTIC_ELO, RANDOM_ELO, Jobs

@@ -16,6 +16,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.base.clock import Clock, SystemClock, ThreadRunner
 from ringrift.node.membership.addresses import AddressBook, InvalidSeedError, list_local_addresses
 from ringrift.node.membership.discovery import MIN_BACKOFF_S, POLL_INTERVAL_S, Discovery
 from ringrift.node.membership.mdns import (
@@ -26,7 +27,6 @@ from ringrift.node.membership.mdns import (
     ServiceRecords,
     select_multicast_interfaces,
 )
-from ringrift.node.runtime.clock import Clock, SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, check_loop_health
 from ringrift.node.runtime.settings import DiscoverySettings
 from tests.support.blocking import run_after_checkpoint

@@ -9,6 +9,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.membership import tailscale
 from ringrift.node.membership.addresses import Hint
 from ringrift.node.membership.tailscale import (
@@ -17,7 +18,6 @@ from ringrift.node.membership.tailscale import (
     parse_tailscale_status,
     query_tailscale,
 )
-from ringrift.node.runtime.clock import SystemClock
 from tests.support.replacing import ConstantPatcher
 
 SELF = {"HostName": "here", "TailscaleIPs": ["100.64.0.1"], "Online": True, "KeyExpiry": "2027"}

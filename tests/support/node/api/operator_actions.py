@@ -2,9 +2,9 @@
 
 import trio
 
+from ringrift.base.clock import SystemClock
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.settings import Settings
 from tests.support.node.state.cluster import Ledger, sha
 

@@ -12,6 +12,7 @@ import trio
 from starlette.applications import Starlette
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
@@ -19,7 +20,6 @@ from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.access import error_response
 from ringrift.node.net.tls import PeerPort, TlsContexts
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.work import Kind

@@ -3,12 +3,12 @@
 import datetime as dt
 from pathlib import Path
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Reach, Role

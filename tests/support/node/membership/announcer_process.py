@@ -7,10 +7,10 @@ import sys
 
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.membership.addresses import AddressBook
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.mdns import Announcement
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import DiscoverySettings
 

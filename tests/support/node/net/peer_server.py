@@ -15,6 +15,8 @@ import httpx
 import trio
 from msgspec.structs import replace
 
+from ringrift.base.clock import SystemClock, ThreadRunner
+from ringrift.base.disk import RealDisk
 from ringrift.base.writing import write_private_file
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
@@ -36,9 +38,7 @@ from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c

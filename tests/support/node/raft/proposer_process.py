@@ -6,11 +6,11 @@ from pathlib import Path
 
 import trio
 
+from ringrift.base.clock import SystemClock
+from ringrift.base.disk import RealDisk
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Limits
 from ringrift.node.raft.voter_core import SnapshotPolicy
-from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from tests.support.node.raft.single_voter import open_single_voter

@@ -2,10 +2,10 @@
 
 import random
 
+from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.base.disk import Disk
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Limits, NullTransport, Voter
-from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.disk import Disk
 
 
 async def open_single_voter(

@@ -3,8 +3,8 @@
 import sys
 from pathlib import Path
 
+from ringrift.base.disk import RealDisk
 from ringrift.node.raft.log import Log
-from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 
 directory, cluster_id = sys.argv[1:]

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import trio
 
+from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.sim.disk import MemoryDisk
