@@ -40,9 +40,9 @@ from ringrift.node.lifecycle.sentinel import build_node_environment
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.node import Node
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import MAX_STATE_BYTES
+from ringrift.settings.directory import NodePaths
 from ringrift.wire.actions import CreateToken
 from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import ringrift

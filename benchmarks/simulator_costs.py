@@ -31,10 +31,10 @@ from torch import Tensor
 from benchmarks.inference import BATCH, time_calls
 from ringrift.doctor.gpu_worth import GpuSupply
 from ringrift.engine.config import Config
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.sim.pipeline.hardware import costs
 from ringrift.node.worker.gpu_diagnosis import build_sample_job
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.check import throughput
 from ringrift.train.check.throughput import JobMeter, PlayedGames

@@ -60,7 +60,18 @@ structlog.configure(
 
 MAX_ID_LENGTH = 1000
 DIRECTORIES_WITHOUT_KERNELS = frozenset(
-    {"base", "capacity", "client", "connection", "deploy", "learn", "node", "tools", "tui"}
+    {
+        "base",
+        "capacity",
+        "client",
+        "connection",
+        "deploy",
+        "learn",
+        "node",
+        "settings",
+        "tools",
+        "tui",
+    }
 )
 
 # Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.

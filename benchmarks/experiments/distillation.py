@@ -21,7 +21,7 @@ import torch
 from benchmarks.experiments import larger_network
 from benchmarks.experiments.larger_network import CONFIG, compare_sizes, run_match
 from benchmarks.experiments.saved_jobs import load_or_compute, play_builtin_games, play_games
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.data.window import open_window
 from ringrift.train.network.weights import load_weights, save_weights

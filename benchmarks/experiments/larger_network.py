@@ -25,9 +25,9 @@ from benchmarks.experiments.saved_jobs import load_or_compute, play_builtin_game
 from ringrift import Game, Model, builtin, load_model, read_shard
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import Level
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.rating import Match, head_to_head_difference
 from ringrift.stats.scores import Histogram
 from ringrift.train.base.process import retain_freed_memory

@@ -20,9 +20,9 @@ import random
 from collections.abc import Callable
 from statistics import fmean
 
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import EvaluationWork
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.fixed_length import run_test
 from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.scores import Histogram, build_histogram, sum_histograms

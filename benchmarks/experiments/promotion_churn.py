@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import InflatingWorker
@@ -31,6 +30,7 @@ from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 
 CHAMPION_ELO = HEURISTIC_ELO + 400
 MAX_TRIAL_S = 86_400.0

@@ -33,10 +33,10 @@ from ringrift.node.pipeline.models.ratings import (
     collect_matches,
     snapshot_registry,
 )
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, RESULT_CODES
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.ladder import load_ladder
 from ringrift.stats.promotion import RANDOM
 from ringrift.stats.rating import Match, Rating, fit_ratings

@@ -14,7 +14,6 @@ from ringrift.base.writing import atomic_write
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.features import Features
 from ringrift.node.state.formats import NEWEST, encode
@@ -25,6 +24,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Outcome
 from ringrift.node.worker.kinds import get_handler
 from ringrift.node.worker.kinds.base import BuildContext, ResultContext
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.header import read_architecture
 from ringrift.train.job import run_job

@@ -14,7 +14,7 @@ from ringrift.base.paths import resolve_fields, resolve_path
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
-from ringrift.node.runtime.profile import is_path
+from ringrift.settings.profile import is_path
 from ringrift.wire.decoding import convert
 
 MAX_FILE_BYTES: Final = 64 * KIB

@@ -19,7 +19,7 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.location.paths import DEFAULT_PROFILE
+from ringrift.settings.location.paths import DEFAULT_PROFILE
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable
 

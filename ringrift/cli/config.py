@@ -63,7 +63,7 @@ def import_profile(
 ) -> None:
     """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
     from ringrift.node.pipeline.shared import list_shared_values
-    from ringrift.node.runtime.profile import load_settings, read_setting_origins
+    from ringrift.settings.profile import load_settings, read_setting_origins
 
     origins = read_setting_origins(profile)
     values = {
@@ -158,8 +158,8 @@ def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> N
 def _parse_assignment(assignment: str) -> tuple[str, str]:
     """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
     from ringrift.node.pipeline.shared import list_shared_values
-    from ringrift.node.runtime.profile import parse_setting_value
-    from ringrift.node.runtime.settings import InvalidValueError, Settings
+    from ringrift.settings.profile import parse_setting_value
+    from ringrift.settings.schema import InvalidValueError, Settings
 
     name, equals, value = assignment.partition("=")
     name = name.strip().lower()

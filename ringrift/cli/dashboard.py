@@ -19,7 +19,7 @@ from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
 from ringrift.cli.status import print_status
 from ringrift.connection.addresses import load_proxy
-from ringrift.location.locate import Need
+from ringrift.settings.location.locate import Need
 from ringrift.tui.screen_names import ScreenName
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import Target
 from ringrift.connection.addresses import is_user_directory
-from ringrift.location.locate import Need, locate
+from ringrift.settings.location.locate import Need, locate
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from ringrift.cli.shared.output import Console, json_result, warn
 from ringrift.cli.shared.target import Target, open_client
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import is_user_directory
-from ringrift.location.accounts import require_owner
-from ringrift.location.locate import Need, locate_usable
-from ringrift.location.paths import DEFAULT_PROFILE
+from ringrift.settings.location.accounts import require_owner
+from ringrift.settings.location.locate import Need, locate_usable
+from ringrift.settings.location.paths import DEFAULT_PROFILE
 
 
 def import_files(
@@ -55,10 +55,10 @@ def import_files(
     that is imported with it. Exits 2 if a file is unusable and 1 if retrying may help; the other
     files are still imported.
     """
-    from ringrift.node.runtime.profile import load_settings
     from ringrift.ops.imports.importer import Importer
     from ringrift.ops.imports.labels import normalize_label
     from ringrift.ops.imports.run import ImportRun
+    from ringrift.settings.profile import load_settings
 
     if not files:
         raise UserError("Specify at least one file or directory to import")

@@ -15,7 +15,7 @@ from cyclopts import Parameter
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.output import warn
 from ringrift.cli.shared.paths import require_utf8
-from ringrift.location.locate import locate_run
+from ringrift.settings.location.locate import locate_run
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event

@@ -17,7 +17,7 @@ from ringrift.cli.shared.output import warn
 from ringrift.cli.shared.streams import exit_when_output_closes
 from ringrift.cli.shared.submit import INVALID_REQUEST_STATUSES, resolve_node_id
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
-from ringrift.location.locate import Need
+from ringrift.settings.location.locate import Need
 from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 

@@ -35,7 +35,7 @@ from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.submit import resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
-from ringrift.location.locate import Need
+from ringrift.settings.location.locate import Need
 from ringrift.wire import actions
 from ringrift.wire.actions import TransferModel
 from ringrift.wire.views import ModelQuery, ModelView, PromotionTestView

@@ -14,11 +14,11 @@ from ringrift.base.errors import UserError
 from ringrift.base.signals import handle_interrupts
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, print_note, warn
-from ringrift.location.locate import locate_usable
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import sentinel_command
 from ringrift.ops.startup import check_start, describe_standalone
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.locate import locate_usable
 
 
 def node(
@@ -40,8 +40,8 @@ def node(
     results.
     """
     from ringrift.node.lifecycle.notify import keep_service_alive
-    from ringrift.node.runtime.hardware import choose_default_profile
-    from ringrift.node.runtime.profile import load_settings
+    from ringrift.settings.hardware import choose_default_profile
+    from ringrift.settings.profile import load_settings
 
     token = TokenSource.take(join_file)
     directory = locate_usable(profile, data, warn)

@@ -30,7 +30,7 @@ app = App(name="profile", help="List, show, validate and create machine profiles
 @app.command(name="list")
 def list_profiles(*, as_json: AsJson = False) -> None:
     """List the built-in profiles."""
-    from ringrift.node.runtime.profile import list_builtin_profiles, read_profile_description
+    from ringrift.settings.profile import list_builtin_profiles, read_profile_description
 
     profiles = {
         name: read_profile_description(path)
@@ -51,9 +51,9 @@ def show(
     as_json: AsJson = False,
 ) -> None:
     """Show a profile's effective settings, including environment overrides."""
-    from ringrift.node.runtime.profile import load_settings, read_setting_origins
-    from ringrift.node.runtime.settings import redact_settings
-    from ringrift.node.runtime.variables import find_setting_variables
+    from ringrift.settings.profile import load_settings, read_setting_origins
+    from ringrift.settings.schema import redact_settings
+    from ringrift.settings.variables import find_setting_variables
 
     settings = load_settings(profile, os.environ)
     given = read_setting_origins(profile)
@@ -78,8 +78,8 @@ def show(
 @app.command
 def check(profile: Profile, /, *, as_json: AsJson = False) -> None:
     """Validate a profile. Exits 2 if a setting is invalid or conflicts with another."""
-    from ringrift.node.runtime.conflicts import find_conflicts
-    from ringrift.node.runtime.profile import load_settings
+    from ringrift.settings.conflicts import find_conflicts
+    from ringrift.settings.profile import load_settings
 
     settings = load_settings(profile, os.environ)
     for conflict in find_conflicts(settings):
@@ -92,7 +92,7 @@ def check(profile: Profile, /, *, as_json: AsJson = False) -> None:
 
 
 def _warn_about_variables() -> None:
-    from ringrift.node.runtime.variables import list_variable_warnings
+    from ringrift.settings.variables import list_variable_warnings
 
     for warning in list_variable_warnings(os.environ):
         warn(warning)
@@ -107,7 +107,7 @@ def new(
     as_json: AsJson = False,
 ) -> None:
     """Create a profile file from a template."""
-    from ringrift.node.runtime.profile import is_path, resolve_profile_path
+    from ringrift.settings.profile import is_path, resolve_profile_path
 
     if not is_path(str(path)):
         raise UserError(f"{path}: the file name must end in .toml")

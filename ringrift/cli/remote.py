@@ -14,9 +14,9 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.target import Target, open_client
 from ringrift.connection.addresses import is_user_directory
-from ringrift.location.locate import Need, locate_usable
-from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.present.table import format_fields
+from ringrift.settings.location.locate import Need, locate_usable
+from ringrift.settings.location.paths import DEFAULT_PROFILE
 
 app = App(
     name="remote",

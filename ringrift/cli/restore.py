@@ -14,7 +14,7 @@ from cyclopts import Parameter
 from ringrift.cli.recovery import At, Confirm, File, Root
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
 from ringrift.cli.shared.output import Console
-from ringrift.location.paths import DEFAULT_PROFILE
+from ringrift.settings.location.paths import DEFAULT_PROFILE
 
 if TYPE_CHECKING:
     from ringrift.ops.restore import RestoreRequest

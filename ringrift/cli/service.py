@@ -42,8 +42,6 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
-from ringrift.location.locate import locate
-from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.ops.node_processes import find_node_processes
 from ringrift.ops.service import (
     check_membership,
@@ -55,6 +53,8 @@ from ringrift.ops.service import (
     require_permission,
     use_home_of,
 )
+from ringrift.settings.location.locate import locate
+from ringrift.settings.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.wire.join import PREFIX
 from ringrift.wire.text import printable
 
@@ -264,7 +264,7 @@ def _check_task(options: ServiceOptions, command: tuple[str, ...]) -> None:
 
 def build_spec(options: ServiceOptions, command: tuple[str, ...] = ()) -> ServiceSpec:
     """Apply the defaults and make all paths absolute."""
-    from ringrift.node.runtime.profile import absolute_profile
+    from ringrift.settings.profile import absolute_profile
 
     if command:
         _check_task(options, command)

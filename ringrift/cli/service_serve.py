@@ -10,8 +10,8 @@ from ringrift.base.errors import UserError
 from ringrift.cli.main import build_parser
 from ringrift.cli.serve import check_host, read_token
 from ringrift.cli.shared.target import Target
-from ringrift.node.runtime.profile import absolute_profile
 from ringrift.registry import parse_reference
+from ringrift.settings.profile import absolute_profile
 
 
 def check_serve_command(command: Sequence[str], *, has_env_file: bool) -> None:

@@ -18,13 +18,13 @@ from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, Po
 from ringrift.cli.shared.output import Console, warn
 from ringrift.cli.shared.streams import discard_output
 from ringrift.connection.addresses import load_proxy
-from ringrift.location.locate import locate_usable
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import Sentinel, is_running
 from ringrift.ops.startup import check_start, describe_standalone
 from ringrift.present.live_view import WATCHED_MODELS, LiveView
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.locate import locate_usable
 
 if TYPE_CHECKING:
     from ringrift.client import Client
@@ -48,8 +48,8 @@ def up(
     directory, attaches to it and leaves it running.
     """
     from ringrift.client import Client, node_socket_path
-    from ringrift.node.runtime.hardware import choose_default_profile
-    from ringrift.node.runtime.variables import list_variable_warnings
+    from ringrift.settings.hardware import choose_default_profile
+    from ringrift.settings.variables import list_variable_warnings
 
     token = TokenSource.take(join_file)
     directory = locate_usable(profile, data, warn)
@@ -92,8 +92,8 @@ def up(
 
 
 def _check_profile(profile: str, reason: str) -> None:
-    from ringrift.node.runtime.profile import load_settings
-    from ringrift.node.runtime.settings import SettingsError
+    from ringrift.settings.profile import load_settings
+    from ringrift.settings.schema import SettingsError
 
     try:
         load_settings(profile, os.environ)

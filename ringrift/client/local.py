@@ -10,9 +10,9 @@ from ringrift.base.errors import UserError, as_user_error
 from ringrift.client.addresses import Address, Remote, node_socket_path
 from ringrift.client.errors import AddressError
 from ringrift.client.known_nodes import load_urls
-from ringrift.location.contents import holds_user_credentials
-from ringrift.location.locate import Need, locate
-from ringrift.location.paths import NodePaths, PathError
+from ringrift.settings.location.contents import holds_user_credentials
+from ringrift.settings.location.locate import Need, locate
+from ringrift.settings.location.paths import NodePaths, PathError
 from ringrift.wire.proxy import Proxy, parse_proxy
 
 PROXY_VARIABLE: Final = "RINGRIFT_PEERS_PROXY"

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from ringrift.location.paths import DEFAULT_PROFILE
+from ringrift.settings.location.paths import DEFAULT_PROFILE
 
 Warn = Callable[[str], None]
 """Receives a message for the user about something that did not keep the request from working."""

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ringrift.connection import Warn
-from ringrift.location.contents import holds_user_credentials
-from ringrift.location.locate import Need, locate_usable
-from ringrift.location.paths import NodePaths
+from ringrift.settings.location.contents import holds_user_credentials
+from ringrift.settings.location.locate import Need, locate_usable
+from ringrift.settings.location.paths import NodePaths
 from ringrift.wire.proxy import Proxy, parse_proxy
 
 if TYPE_CHECKING:  # Commands that contact no node must not pay for importing httpx.
@@ -60,7 +60,7 @@ def remember_address(address: "Address", status: "StatusView | None" = None) -> 
 def load_proxy(profile: str | None) -> Proxy | None:
     """Return `peers.proxy` from the environment or the profile."""
     from ringrift.client.local import PROXY_VARIABLE, read_proxy_variable
-    from ringrift.node.runtime.profile import is_path, load_settings
+    from ringrift.settings.profile import is_path, load_settings
 
     # Built-in profiles never set a proxy, so only profile files need to be loaded.
     if PROXY_VARIABLE in os.environ or profile is None or not is_path(profile):

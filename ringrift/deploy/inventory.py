@@ -14,9 +14,9 @@ import msgspec
 from ringrift.base.errors import UserError
 from ringrift.base.paths import IsPath, find_config_directory, resolve_fields, resolve_path
 from ringrift.base.text import normalize_keyword
-from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
-from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError, redact_settings
-from ringrift.node.runtime.variables import SETTINGS, variable_name
+from ringrift.settings.profile import is_path, load_settings, sanitize_name
+from ringrift.settings.schema import SECTIONS, Settings, SettingsError, redact_settings
+from ringrift.settings.variables import SETTINGS, variable_name
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Timing
 from ringrift.wire.redaction import REDACTED

@@ -9,7 +9,7 @@ from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.schema import SettingsError
 
 MAX_INVENTORY_BYTES: Final = MIB
 LEGACY_SUFFIXES: Final = (".yaml", ".yml")

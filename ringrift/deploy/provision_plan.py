@@ -11,7 +11,7 @@ from ringrift.deploy.fleet import FleetError, RefusedRequestError
 from ringrift.deploy.host import HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.membership import compare_members
-from ringrift.node.runtime.variables import variable_name
+from ringrift.settings.variables import variable_name
 
 MIN_SIGNERS: Final = 2
 SHARED_PREFIXES: Final = (variable_name("pipeline", ""), variable_name("promotion", ""))

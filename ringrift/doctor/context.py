@@ -26,12 +26,12 @@ from ringrift.doctor.check import (
     skipped,
 )
 from ringrift.doctor.engine import COMPILING_CHECKS, EngineReport, probe_engine
-from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
-from ringrift.location.join_addresses import load_join_addresses
-from ringrift.location.paths import PathError
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import Settings, SettingsError
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.contents import holds_user_credentials, is_member, is_unserved
+from ringrift.settings.location.join_addresses import load_join_addresses
+from ringrift.settings.location.paths import PathError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import Settings, SettingsError
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import COMMANDS_WITH_PORTS
 from ringrift.wire.join import Place

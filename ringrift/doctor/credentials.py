@@ -19,7 +19,7 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import Context
 from ringrift.doctor.permissions import plan_chmod
-from ringrift.node.runtime.directory import PathError, read_identity
+from ringrift.settings.directory import PathError, read_identity
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate

@@ -25,7 +25,7 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import STANDALONE, Context, find_loop
 from ringrift.node.membership.tailnet_machine import describe_key_renewal
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.schema import Settings
 from ringrift.wire.address import parse_address
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.proxy import parse_proxy

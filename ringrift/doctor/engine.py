@@ -20,7 +20,7 @@ from ringrift.doctor.check import (
     warning,
 )
 from ringrift.engine.compiler.kernel_cache import discard_file
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
 from ringrift.wire.decoding import convert
 
 GAMES_TIMEOUT_S = 420.0  # compiling every kernel takes about two minutes, more on a busy machine

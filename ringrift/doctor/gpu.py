@@ -12,10 +12,10 @@ from ringrift.base.limits import detect_usable_cores
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.doctor.gpu_worth import describe_worth
-from ringrift.node.runtime import hardware
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, summarize_results
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings import hardware
+from ringrift.settings.disk_space import get_free_disk_bytes
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.check import Stage, StageResult
 from ringrift.wire.presets import PARAMETERS
 from ringrift.wire.problems.kinds import GPU_MISSING

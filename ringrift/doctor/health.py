@@ -15,7 +15,7 @@ from ringrift.doctor.check import (
     warning,
 )
 from ringrift.doctor.context import NOT_RUNNING, Context
-from ringrift.node.runtime import hardware
+from ringrift.settings import hardware
 from ringrift.wire.presets import CPU_PRESETS
 from ringrift.wire.problems.kinds import get_kind
 from ringrift.wire.views import StatusView

@@ -21,9 +21,9 @@ from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.machine import detect_machine
 from ringrift.deploy.agent.software import COMPLETE
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, unknown, warning
-from ringrift.node.runtime import hardware
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
+from ringrift.settings import hardware
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.disk_space import DiskSpace, find_fullest_disk
 
 GB = 1_000_000_000
 MIN_MEMORY_BYTES = 2 * GB  # A job process needs about 1 GB with PyTorch loaded.

@@ -21,8 +21,8 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import NOT_RUNNING
 from ringrift.doctor.permissions import plan_chmod
-from ringrift.location.contents import is_unserved
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.contents import is_unserved
 
 LOG_TIMEOUT_S = 120.0
 

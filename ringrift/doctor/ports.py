@@ -11,7 +11,7 @@ from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.client import Client, ClientError, NotRunningError, RefusedError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
-from ringrift.node.runtime.listen import LOOPBACK, is_local_address, list_listen_addresses
+from ringrift.settings.listen import LOOPBACK, is_local_address, list_listen_addresses
 
 RECENT_RESTART_S = 300.0
 

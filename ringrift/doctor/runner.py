@@ -25,7 +25,7 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import Context
 from ringrift.doctor.problems import add_problems
-from ringrift.node.runtime.directory import (
+from ringrift.settings.directory import (
     LEGACY_DEFAULT_PROFILE,
     NodePaths,
     PathError,

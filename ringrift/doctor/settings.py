@@ -11,10 +11,10 @@ import msgspec
 from ringrift.doctor.check import Finding, failed, format_list, ok, unknown, warning
 from ringrift.doctor.context import Context
 from ringrift.engine.config import CONFIGS
-from ringrift.node.runtime.conflicts import Conflict, find_conflicts
-from ringrift.node.runtime.profile import list_builtin_profiles, read_setting_origins
-from ringrift.node.runtime.settings import Settings, SettingsError
-from ringrift.node.runtime.variables import find_setting_variables, list_variable_warnings
+from ringrift.settings.conflicts import Conflict, find_conflicts
+from ringrift.settings.profile import list_builtin_profiles, read_setting_origins
+from ringrift.settings.schema import Settings, SettingsError
+from ringrift.settings.variables import find_setting_variables, list_variable_warnings
 from ringrift.wire.decoding import convert
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import SettingView

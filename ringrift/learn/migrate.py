@@ -24,7 +24,6 @@ from ringrift.learn.progress import Pairing, Progress, is_model
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
-from ringrift.node.runtime.directory import Identity, NodePaths, lock_data_directory, read_identity
 from ringrift.node.state.commands import truncate_reason
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Check, ConfigRow, Model, Verdict
@@ -33,6 +32,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.worker.kinds.selfplay import UNTRAINED
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
+from ringrift.settings.directory import Identity, NodePaths, lock_data_directory, read_identity
 
 UNKNOWN_DATASET = "0" * 64
 """Placeholder dataset hash for migrated models. The journal does not record the real hash."""

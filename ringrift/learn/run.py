@@ -41,8 +41,8 @@ from ringrift.node.node import Node
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
+from ringrift.settings.directory import NodePaths
 from ringrift.train.base.artifacts import write_file
 from ringrift.wire.job import (
     COMPILING,

@@ -10,7 +10,7 @@ from ringrift.engine.config import Config, EngineError
 from ringrift.learn.events import RunCreated, Settings
 from ringrift.learn.journal import Journal, JournalError
 from ringrift.learn.progress import Progress, replay_events
-from ringrift.node.runtime import settings as node
+from ringrift.settings import schema as node
 from ringrift.wire.job import Teacher
 from ringrift.wire.presets import TRUNKS
 

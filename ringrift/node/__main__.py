@@ -32,10 +32,10 @@ from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
-from ringrift.node.runtime.start_hold import wait_for_release
 from ringrift.node.runtime.startup_errors import is_temporary
-from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
+from ringrift.settings.start_hold import wait_for_release
+from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.problems import kinds
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable_lines

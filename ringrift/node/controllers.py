@@ -24,9 +24,9 @@ from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training.retirement import compact_models, retire
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.raft import autopilot
-from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.views import ModelsView
 from ringrift.wire.work_kinds import Kind
 

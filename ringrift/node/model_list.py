@@ -15,8 +15,8 @@ from ringrift.node.pipeline.models.ratings import (
     collect_registry_matches,
     fit_config_ratings,
 )
-from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.node.runtime.json_parts import encode_in_parts
+from ringrift.settings.directory import NodePaths, PathError
 from ringrift.stats.rating import Match
 from ringrift.train.base.artifacts import write_file
 from ringrift.wire.decoding import json_decoder

@@ -12,16 +12,16 @@ from ringrift.base.format import plural
 from ringrift.client import Client, RefusedError
 from ringrift.connection import Warn
 from ringrift.connection.addresses import load_proxy
-from ringrift.location.locate import locate
-from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.node.data.backup.catalog import SnapshotSummary
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.receipt import read_last_location
 from ringrift.node.data.backup.repository import Repository
-from ringrift.node.runtime.directory import NodePaths, read_profile_name
-from ringrift.node.runtime.profile import load_settings
 from ringrift.ops import Reporter
 from ringrift.present.table import format_table
+from ringrift.settings.directory import NodePaths, read_profile_name
+from ringrift.settings.location.locate import locate
+from ringrift.settings.location.paths import DEFAULT_PROFILE
+from ringrift.settings.profile import load_settings
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable
 

@@ -22,7 +22,7 @@ from ringrift.node.membership import mdns
 from ringrift.node.membership.addresses import InvalidSeedError, list_local_addresses, parse_seeds
 from ringrift.node.membership.discovery import select_interfaces
 from ringrift.node.membership.tailscale import TailscaleError, query_tailscale
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.schema import Settings
 from ringrift.wire import certificates
 from ringrift.wire.join import MAX_JOIN_BYTES, Place
 from ringrift.wire.pairing import CLUSTER_PATH, ClusterInfo

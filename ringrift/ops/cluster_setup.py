@@ -11,11 +11,6 @@ from msgspec.structs import replace
 from ringrift.base.errors import UserError
 from ringrift.base.writing import is_disk_full, remove_abandoned, write_private_file
 from ringrift.connection import format_target_options
-from ringrift.location.accounts import require_owner
-from ringrift.location.contents import holds_node, holds_standalone_node, is_member
-from ringrift.location.join_addresses import save_join_address
-from ringrift.location.locate import Need, list_other_directories, locate_usable
-from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.create import (
@@ -26,16 +21,6 @@ from ringrift.node.lifecycle.create import (
 )
 from ringrift.node.lifecycle.recovery import require_identity
 from ringrift.node.lifecycle.root_key import find_root_key, read_root_location, record_root_location
-from ringrift.node.runtime.directory import (
-    Identity,
-    NodePaths,
-    make_directory,
-    read_identity,
-    read_profile_name,
-    save_profile_name,
-)
-from ringrift.node.runtime.profile import absolute_profile, load_settings
-from ringrift.node.runtime.settings import SettingsError
 from ringrift.ops import Reporter
 from ringrift.ops.cluster_search import parse_place, search_clusters
 from ringrift.ops.enrollment import (
@@ -56,6 +41,21 @@ from ringrift.ops.pairing import Pairing, choose_cluster
 from ringrift.ops.recovery import choose_root_path
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.ops.training_plan import describe_training, read_training_settings
+from ringrift.settings.directory import (
+    Identity,
+    NodePaths,
+    make_directory,
+    read_identity,
+    read_profile_name,
+    save_profile_name,
+)
+from ringrift.settings.location.accounts import require_owner
+from ringrift.settings.location.contents import holds_node, holds_standalone_node, is_member
+from ringrift.settings.location.join_addresses import save_join_address
+from ringrift.settings.location.locate import Need, list_other_directories, locate_usable
+from ringrift.settings.location.paths import DEFAULT_PROFILE, resolve_data_directory
+from ringrift.settings.profile import absolute_profile, load_settings
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.join import JoinReply, Timing
 from ringrift.wire.proxy import parse_proxy
 

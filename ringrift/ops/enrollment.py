@@ -26,7 +26,6 @@ from ringrift.client import (
 from ringrift.client.known_nodes import save_join_urls
 from ringrift.client.renewal import replace_if_expired
 from ringrift.connection import Warn
-from ringrift.location.contents import holds_standalone_node
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import (
     build_join_request,
@@ -42,7 +41,12 @@ from ringrift.node.lifecycle.restore_target import (
     is_archive_interrupted,
 )
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import (
+from ringrift.ops import Reporter
+from ringrift.ops.cluster_search import search_clusters
+from ringrift.ops.join_token import TokenSource
+from ringrift.ops.local_node import is_supervised, lock_for_setup
+from ringrift.ops.startup import explain_setup_errors
+from ringrift.settings.directory import (
     Identity,
     NodePaths,
     PathError,
@@ -50,13 +54,9 @@ from ringrift.node.runtime.directory import (
     make_directory,
     read_identity,
 )
-from ringrift.node.runtime.profile import load_settings, sanitize_name
-from ringrift.node.runtime.settings import Settings
-from ringrift.ops import Reporter
-from ringrift.ops.cluster_search import search_clusters
-from ringrift.ops.join_token import TokenSource
-from ringrift.ops.local_node import is_supervised, lock_for_setup
-from ringrift.ops.startup import explain_setup_errors
+from ringrift.settings.location.contents import holds_standalone_node
+from ringrift.settings.profile import load_settings, sanitize_name
+from ringrift.settings.schema import Settings
 from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Token, TokenFormatError
 from ringrift.wire.proxy import Proxy, parse_proxy

@@ -4,13 +4,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, read_profile_name
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.known_secrets import find_node_secrets
 from ringrift.node.runtime.log_reader import START, format_cursor, parse_cursor, read_log
 from ringrift.node.runtime.preflight import SENTINEL_LOG
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.directory import NodePaths, PathError, read_identity, read_profile_name
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.logs import LogLevel, LogsView
 from ringrift.wire.redaction import REDACTOR, find_secrets
 

@@ -8,19 +8,19 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.base.lock import LockHeldError
 from ringrift.client import Client, ClientError, RefusedError
-from ringrift.location.contents import (
+from ringrift.ops import Reporter
+from ringrift.ops.node_processes import find_node_processes, is_node_expected
+from ringrift.ops.sentinel import POLL_INTERVAL_S, START_TIMEOUT_S, STOP_TIMEOUT_S
+from ringrift.settings.directory import lock_data_directory
+from ringrift.settings.location.contents import (
     holds_node,
     holds_standalone_node,
     holds_user_credentials,
     is_unserved,
 )
-from ringrift.location.locate import Need, locate_usable
-from ringrift.location.paths import NodePaths, PathError
-from ringrift.node.runtime.directory import lock_data_directory
-from ringrift.node.runtime.start_hold import hold_start
-from ringrift.ops import Reporter
-from ringrift.ops.node_processes import find_node_processes, is_node_expected
-from ringrift.ops.sentinel import POLL_INTERVAL_S, START_TIMEOUT_S, STOP_TIMEOUT_S
+from ringrift.settings.location.locate import Need, locate_usable
+from ringrift.settings.location.paths import NodePaths, PathError
+from ringrift.settings.start_hold import hold_start
 from ringrift.wire.actions import RestartNode
 from ringrift.wire.views import StatusView
 

@@ -18,10 +18,10 @@ import psutil
 from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.limits import PSUTIL_ERRORS
-from ringrift.location.roots import list_roots
 from ringrift.node.data.stranded import read_report
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.roots import list_roots
 from ringrift.wire.text import printable
 
 SENTINEL_MODULE: Final = "ringrift.node.lifecycle.sentinel"

@@ -26,9 +26,9 @@ from ringrift.node.lifecycle.root_key import (
 )
 from ringrift.node.net import credentials
 from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.runtime.directory import NodePaths, lock_data_directory
 from ringrift.node.state.formats import FormatError
 from ringrift.ops import Reporter
+from ringrift.settings.directory import NodePaths, lock_data_directory
 from ringrift.wire.certificates import Authority, CertificateError, root_fingerprint
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Place, read_rejoin, write_rejoin

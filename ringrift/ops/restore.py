@@ -17,9 +17,6 @@ from ringrift.base.format import join_names, plural
 from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import load_proxy
-from ringrift.location.contents import holds_node
-from ringrift.location.locate import list_other_directories, locate_usable, reject_sudo_beside_node
-from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
 from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
@@ -40,7 +37,6 @@ from ringrift.node.lifecycle.restore import (
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
 from ringrift.node.lifecycle.root_key import encode_root, record_root_location
-from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.node.state.state import ClusterState
 from ringrift.ops import Reporter
 from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
@@ -53,6 +49,14 @@ from ringrift.ops.recovery import (
     load_root,
     parse_addresses,
 )
+from ringrift.settings.directory import NodePaths, PathError, lock_data_directory
+from ringrift.settings.location.contents import holds_node
+from ringrift.settings.location.locate import (
+    list_other_directories,
+    locate_usable,
+    reject_sudo_beside_node,
+)
+from ringrift.settings.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.wire.certificates import Authority
 from ringrift.wire.text import printable
 

@@ -20,11 +20,11 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.variables import PUBLIC
 from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.profile import load_settings
+from ringrift.settings.variables import PUBLIC
 
 _TASK_DIRECTORIES = Path(".local/state/ringrift")
 

@@ -10,12 +10,12 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names
 from ringrift.base.paths import list_data_roots
 from ringrift.connection import Warn, format_target_options
-from ringrift.location.contents import holds_standalone_node
-from ringrift.location.locate import list_other_directories
-from ringrift.location.roots import list_roots
 from ringrift.node.lifecycle import intent
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.startup_errors import is_temporary
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.contents import holds_standalone_node
+from ringrift.settings.location.locate import list_other_directories
+from ringrift.settings.location.roots import list_roots
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
 
 STARTUP_SEARCH_S = 5.0
@@ -61,7 +61,7 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
 
 def describe_standalone(directory: Path, profile: str, data: Path | None) -> str | None:
     """Return the notice for a server that starts alone, with the clusters that it can see."""
-    from ringrift.node.runtime.profile import load_settings
+    from ringrift.settings.profile import load_settings
 
     paths = NodePaths(directory)
     if os.path.lexists(paths.identity) and not holds_standalone_node(paths):

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from ringrift.base.format import join_names
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import CONFIGS
-from ringrift.location.contents import is_unserved
 from ringrift.node.lifecycle.recovery import inspect_log, require_identity
 from ringrift.node.pipeline.shared import (
     CONFIGS_SETTING,
@@ -16,10 +15,11 @@ from ringrift.node.pipeline.shared import (
     effective_section,
     with_json_values,
 )
-from ringrift.node.runtime.directory import NodePaths, note_profile_change
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import NodePaths, note_profile_change
+from ringrift.settings.location.contents import is_unserved
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import PipelineSettings
 
 _DESCRIBED = ("configs", "initial_models")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
 from ringrift.base.versions import explain_unreadable
-from ringrift.location.locate import Need, locate
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.registry.verification import Verification, verify_promotion
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.locate import Need, locate
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.wire import certificates

@@ -19,12 +19,12 @@ from ringrift.client import (
 from ringrift.connection import Warn
 from ringrift.connection.failover import NodeConnection
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.registry.errors import (
     FileUnavailableError,
     ModelReferenceError,
     ModelUnavailableError,
 )
+from ringrift.settings.directory import NodePaths, PathError, read_identity
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, ShardsView
 from ringrift.wire.views import ModelQuery, ModelsView
 

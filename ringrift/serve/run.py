@@ -9,7 +9,6 @@ import structlog
 import trio
 
 from ringrift.node.net.server import ConnectionLimiter, serve
-from ringrift.node.runtime.listen import LOOPBACK
 from ringrift.registry import ModelError, ModelReferenceError, ResolvedModel
 from ringrift.serve.app import build_app
 from ringrift.serve.endpoints import Endpoints
@@ -18,6 +17,7 @@ from ringrift.serve.messages import Limits
 from ringrift.serve.pool import WorkerPool
 from ringrift.serve.tasks import LoadModel
 from ringrift.serve.worker_process import open_worker_process
+from ringrift.settings.listen import LOOPBACK
 from ringrift.train.base.artifacts import ArtifactError, read_artifact
 
 POLL_INTERVAL_S = 1.0

@@ -8,8 +8,8 @@ from ringrift.base.paths import expand_home
 from ringrift.capacity.pool_file import PoolError, load_pool
 from ringrift.deploy.inventory import InventoryError
 from ringrift.deploy.inventory_file import load_inventory
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
 
 POOL = 'name = "gpu"\ntarget = "2"\nprofile = "{0}.toml"\nstate_directory = "{0}"\n'
 SLURM = '[slurm]\ndirectory = "{0}"\nscratch = "{0}"\nprogram = "{0}"\n'

@@ -7,8 +7,8 @@ import pytest
 from ringrift.capacity.pool_file import PoolError, load_pool
 from ringrift.deploy.inventory import InventoryError
 from ringrift.deploy.inventory_file import load_inventory
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
 
 READERS = {
     "profile": (

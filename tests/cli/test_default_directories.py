@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.location.locate import locate, locate_run
-from ringrift.location.paths import NodePaths
-from ringrift.node.runtime.directory import make_directory
+from ringrift.settings.directory import make_directory
+from ringrift.settings.location.locate import locate, locate_run
+from ringrift.settings.location.paths import NodePaths
 from tests.support.cli import ringrift
 
 

@@ -15,16 +15,16 @@ import trio
 
 from ringrift.base.errors import UserError
 from ringrift.deploy.root_key import matches_root
-from ringrift.location.contents import holds_standalone_node
-from ringrift.location.locate import locate
 from ringrift.node.lifecycle import creation_guard, intent
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import credentials, joining
-from ringrift.node.runtime.directory import NodePaths, read_identity, read_profile_name
 from ringrift.node.state.commands import RaiseFormat
 from ringrift.node.state.formats import NEWEST
 from ringrift.ops import cluster_setup, leave, local_node, pairing
 from ringrift.ops.join_token import TokenSource
+from ringrift.settings.directory import NodePaths, read_identity, read_profile_name
+from ringrift.settings.location.contents import holds_standalone_node
+from ringrift.settings.location.locate import locate
 from ringrift.wire import certificates
 from ringrift.wire.actions import ApproveJoin
 from ringrift.wire.join import Place, Token, write_token

@@ -24,19 +24,19 @@ from ringrift import builtin
 from ringrift.base.paths import find_config_directory
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
-from ringrift.location.join_addresses import load_join_addresses
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent, restore_target
 from ringrift.node.lifecycle.root_key import record_root_location
-from ringrift.node.runtime.directory import (
+from ringrift.ops import enrollment
+from ringrift.ops.join_token import TokenSource
+from ringrift.settings.directory import (
     Identity,
     NodePaths,
     lock_data_directory,
     read_identity,
     write_identity,
 )
-from ringrift.ops import enrollment
-from ringrift.ops.join_token import TokenSource
+from ringrift.settings.location.join_addresses import load_join_addresses
 from ringrift.wire import certificates
 from ringrift.wire.join import TOKEN_VARIABLE, Place
 from tests.support.cli import ringrift

@@ -10,12 +10,12 @@ import pytest
 from ringrift.base.errors import UserError
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.deploy import service
-from ringrift.location.contents import is_member
 from ringrift.node.data.stranded import mark_unchecked
 from ringrift.node.lifecycle import intent
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import enrollment, leave
 from ringrift.ops.join_token import TokenSource
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.contents import is_member
 from ringrift.wire.actions import SetConfigMode, SetNodeMode
 from ringrift.wire.files import ShardQuery
 from ringrift.wire.join import MEMBER_REVOKED

@@ -11,7 +11,7 @@ import torch
 from ringrift import Config, EngineError, Game, RecordError, load_weights, read_shard
 from ringrift.builtin import get_model_path
 from ringrift.engine import trace
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
+from ringrift.settings.directory import NodePaths, PathError, read_identity
 from ringrift.stats.results import ResultsError, read_raw, read_summary
 from ringrift.train.base.artifacts import seal
 from ringrift.train.training.validation import ModelCheckError, check_optimizer_state

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from ringrift import AddressError, Client
-from ringrift.location.locate import Need, locate
-from ringrift.location.paths import NodePaths, PathError
-from ringrift.node.runtime.directory import Identity, make_directory, write_identity
+from ringrift.settings.directory import Identity, make_directory, write_identity
+from ringrift.settings.location.locate import Need, locate
+from ringrift.settings.location.paths import NodePaths, PathError
 from tests.support.cli import ringrift
 
 LOCAL_NEEDS = [Need.NODE, Need.ACCESS, Need.CONNECTION]

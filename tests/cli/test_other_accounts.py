@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from ringrift.location import accounts
-from ringrift.location.locate import Need, locate_usable
-from ringrift.location.paths import NodePaths, PathError
-from ringrift.node.runtime.directory import Identity, lock_data_directory, write_identity
+from ringrift.settings.directory import Identity, lock_data_directory, write_identity
+from ringrift.settings.location import accounts
+from ringrift.settings.location.locate import Need, locate_usable
+from ringrift.settings.location.paths import NodePaths, PathError
 from tests.support.cli import ringrift
 
 WRITERS = ["init", "join", "node", "up", "import x", "operator authority --root x", "restore x"]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.data.backup.folder import FolderStore
-from ringrift.node.runtime.directory import NodePaths, make_directory
+from ringrift.settings.directory import NodePaths, make_directory
 from tests.support.cli import ringrift
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
+from ringrift.settings.profile import list_builtin_profiles, load_settings
 from tests.support.cli import ringrift
 
 

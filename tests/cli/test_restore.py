@@ -20,10 +20,10 @@ from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.root_key import find_root_key
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.ops.recovery import choose_root_path
+from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from tests.support.cli import ringrift
 from tests.support.node.data.backup_site import Site, cli, damage

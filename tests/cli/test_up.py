@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.directory import NodePaths, save_profile_name
+from ringrift.settings.directory import NodePaths, save_profile_name
 from tests.support.cli import ringrift
 from tests.support.processes import open_process
 

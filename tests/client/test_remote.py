@@ -20,8 +20,8 @@ from ringrift.client import (
 )
 from ringrift.client.renewal import ATTEMPT_FILE, renew_if_due
 from ringrift.node.net import credentials as own
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
+from ringrift.settings.directory import NodePaths
 from ringrift.wire import certificates
 from ringrift.wire.actions import SetConfigMode
 from tests.support.node.net.authority import NOW, Certificates

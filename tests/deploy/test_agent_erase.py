@@ -10,7 +10,7 @@ from ringrift.deploy.agent.erase import erase
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.ownership import require_free_names
 from ringrift.deploy.agent.system import AgentError
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
 from tests.support.paths import create_files
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="fleet hosts run Linux")

@@ -13,7 +13,7 @@ from cyclopts import App
 
 from ringrift.cli.main import build_parser
 from ringrift.doctor.catalog import CHECKS
-from ringrift.node.runtime.variables import PUBLIC, SETTINGS, variable_name
+from ringrift.settings.variables import PUBLIC, SETTINGS, variable_name
 from tests.support.manual import CODE_BLOCK, PAGES, find_code_blocks, format_page_id
 
 PARSER = build_parser()

@@ -16,8 +16,8 @@ from cyclopts import App
 import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.net import access
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.serve import metrics as serve_metrics
+from ringrift.settings.directory import NodePaths
 from ringrift.wire import pairing
 from tests.support.cli import ringrift as run_cli
 from tests.support.manual import PACKAGE, read_reference, read_source

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
-from ringrift.location.join_addresses import save_join_address
-from ringrift.node.runtime import hardware
 from ringrift.node.worker import answer_check, gpu_diagnosis
+from ringrift.settings import hardware
+from ringrift.settings.location.join_addresses import save_join_address
 from ringrift.wire import certificates, views
 from ringrift.wire.check import StageResult
 from ringrift.wire.job import CheckWorkload, SelfplayJob

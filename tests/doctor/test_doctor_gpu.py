@@ -13,10 +13,10 @@ from ringrift.doctor import gpu, runner
 from ringrift.doctor.check import Check, Installation, ok
 from ringrift.doctor.context import Context
 from ringrift.doctor.gpu_worth import GpuSupply, describe_worth
-from ringrift.node.runtime import hardware
 from ringrift.node.worker import gpu_diagnosis, inference_server
 from ringrift.node.worker.check_job import run_stages
 from ringrift.ops.doctor_progress import DoctorProgress
+from ringrift.settings import hardware
 from ringrift.wire.check import StageResult
 from ringrift.wire.job import CheckWorkload, SelfplayJob
 from tests.support.cli import ringrift

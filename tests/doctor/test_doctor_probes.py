@@ -28,7 +28,7 @@ from ringrift.doctor.machine import (
 from ringrift.doctor.node import check_directory
 from ringrift.doctor.report import format_report
 from ringrift.doctor.runner import all_passed, run_and_repair, run_checks
-from ringrift.node.runtime.disk_space import DiskSpace
+from ringrift.settings.disk_space import DiskSpace
 from ringrift.train.runner import kernel_status, precompile
 from tests.support.doctor_site import ENGINE_REPORT, TORCH_RESULT
 

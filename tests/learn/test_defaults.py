@@ -1,7 +1,7 @@
 """`ringrift learn` and a node train with the same defaults."""
 
 from ringrift.learn.events import Settings
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.settings.schema import PipelineSettings
 
 NODE_NAMES = {
     "reuse": "max_reuse",

@@ -15,15 +15,16 @@ from ringrift.doctor.machine import check_disk
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.health.host import HostMonitor
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.runtime import disk_space, log_reserve
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk_space import DiskSpace
+from ringrift.node.runtime import log_reserve
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.settings import NodeSettings, Settings
 from ringrift.node.services import replication
 from ringrift.node.services.replica import REFILL_INTERVAL_S, ReplicaRunner
 from ringrift.node.state.commands import RaiseFormat
 from ringrift.node.state.formats import NEWEST
+from ringrift.settings import disk_space
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.disk_space import DiskSpace
+from ringrift.settings.schema import NodeSettings, Settings
 from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import Ledger, join_command

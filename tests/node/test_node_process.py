@@ -18,8 +18,8 @@ import trio
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.runtime.directory import NodePaths, read_profile_name
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import NodePaths, read_profile_name
 from ringrift.wire.actions import RestartNode, SetNodeMode
 from tests.support.blocking import run_inline
 from tests.support.node.process import NodeProcess, descendants, games, is_gone

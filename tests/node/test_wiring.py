@@ -28,13 +28,13 @@ from ringrift.node.lifecycle.options import Options
 from ringrift.node.net import local_peer
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.node import Node
-from ringrift.node.runtime.directory import NodePaths, write_identity
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.service import Service
 from ringrift.node.services import builtin_models
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import NodePaths, write_identity
+from ringrift.settings.schema import Settings
 from ringrift.wire.certificates import Subject
 from tests.support.node.state.cluster import Ledger, join_command
 

@@ -8,9 +8,9 @@ import trio
 from ringrift.base.errors import UserError
 from ringrift.node.membership.addresses import Hint
 from ringrift.node.membership.tailscale import Tailnet
-from ringrift.node.runtime.profile import load_settings
 from ringrift.ops import cluster_search
 from ringrift.ops.pairing import choose_cluster
+from ringrift.settings.profile import load_settings
 from ringrift.wire.join import Place
 
 

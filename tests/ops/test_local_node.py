@@ -8,8 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from ringrift.location.locate import Need
 from ringrift.ops import cluster_setup, local_node
+from ringrift.settings.location.locate import Need
 from tests.support.cli import ringrift as run_cli
 from tests.support.node.process_cluster import Cluster, ringrift
 from tests.support.waiting import wait_until

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from ringrift.client import node_socket_path
 from ringrift.node.model_list import save_model_list
-from ringrift.node.runtime.directory import (
+from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
+from ringrift.registry.cache import ModelCache
+from ringrift.registry.sources import read_stopped_node
+from ringrift.settings.directory import (
     NodePaths,
     lock_data_directory,
     read_identity,
     write_identity,
 )
-from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
-from ringrift.registry.cache import ModelCache
-from ringrift.registry.sources import read_stopped_node
 from tests.support.node.net.peer_server import reserve_closed_port
 from tests.support.registry import CHAMPION, LATEST, blob_path, serving_node, stopped_node
 

@@ -11,12 +11,12 @@ import pytest
 from ringrift.client.errors import InvalidResponseError
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.raft.storage import Storage
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CHECKED_REPORTS, NEWEST
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import NodePaths
 from ringrift.wire.events import StateRepaired
 from tests.support.node.data.backup_site import cli
 from tests.support.node.process import NodeProcess

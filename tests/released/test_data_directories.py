@@ -13,10 +13,10 @@ from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
 from ringrift.node.lifecycle.recovery import inspect_log
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.formats import NEWEST, RELEASED
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import NodePaths
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
 from tests.support.node.process import NodeProcess

@@ -27,8 +27,6 @@ from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.ready import HardState, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import formats
 from ringrift.node.state.commands import JoinMember, decode_command, encode_command
 from ringrift.node.state.messages import Message
@@ -38,6 +36,8 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.table import encode_row
 from ringrift.node.state.work import Needs
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import Settings
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.events import NodeStarted

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from ringrift.node.runtime.variables import PUBLIC
+from ringrift.settings.variables import PUBLIC
 from tests.support.integration.fixtures import network as network
 
 

@@ -29,9 +29,9 @@ from ringrift.client import Client, ClientError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
-from ringrift.node.runtime.directory import NodePaths, start_next_boot
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
+from ringrift.settings.directory import NodePaths, start_next_boot
 from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
 from tests.support.blocking import run_inline

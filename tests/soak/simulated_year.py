@@ -43,7 +43,6 @@ from ringrift.node.pipeline.training.retirement import retire
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.raft.autopilot import plan_format_upgrade
-from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Abilities, Boot, Reach
@@ -60,6 +59,7 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
+from ringrift.settings.schema import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.wire.raft import NO_SESSION, Entry
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 

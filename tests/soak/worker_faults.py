@@ -23,7 +23,7 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
 from ringrift.wire.views import ProblemView
 from tests.support.soak.clock import shift_clock
 from tests.support.soak.worker_site import CONFIG, WORKER, WorkerSite, mount

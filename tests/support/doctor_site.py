@@ -36,9 +36,9 @@ from ringrift.doctor import check, context, engine, machine, ports
 from ringrift.doctor.runner import CheckResult, build_checks, resolve_installation, run_checks
 from ringrift.node.membership import tailscale
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker import answer_check
+from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates, views
 from tests.support.ports import free_offset
 from tests.support.systemd import FakeSystemd

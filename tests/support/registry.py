@@ -14,10 +14,10 @@ from ringrift.client import node_socket_path
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.raft.ready import Ready
 from ringrift.node.raft.storage import Storage
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.registry.sources import read_stopped_node
+from ringrift.settings.directory import NodePaths
 from ringrift.wire.files import ShardQuery
 from ringrift.wire.raft import Entry
 from tests.support import dashboard

@@ -6,8 +6,8 @@ Each page has a module that inspects the code and a Markdown template that holds
 from collections.abc import Callable
 from pathlib import Path
 
-from ringrift.node.runtime.settings_page import render_settings_page
 from tools.docgen import cli, events, http_api, metrics, old_variables, problems, python_api
+from tools.docgen.settings import render_settings_page
 
 OUTPUT_DIRECTORY = Path(__file__).parents[2] / "docs/reference"
 RENDERERS: dict[str, Callable[[], str]] = {

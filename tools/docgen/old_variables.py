@@ -1,6 +1,6 @@
 """Generate the table of the previous system's variables from the warnings about them."""
 
-from ringrift.node.runtime.legacy_variables import REPLACEMENTS
+from ringrift.settings.legacy_variables import REPLACEMENTS
 from tools.docgen.markdown import fill_template, format_names, format_table
 
 

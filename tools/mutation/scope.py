@@ -8,7 +8,6 @@ OUTPUT: Final = ROOT / "build" / "mutation"
 
 PACKAGES: Final = (
     "deploy",
-    "location",
     "node/api",
     "node/data",
     "node/lifecycle",
@@ -19,6 +18,7 @@ PACKAGES: Final = (
     "node/state",
     "node/worker",
     "ops",
+    "settings/location",
     "wire",
 )
 """The packages that guard data, trust or titles. A new module in one of them is in scope."""

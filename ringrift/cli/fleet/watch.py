@@ -24,9 +24,9 @@ from ringrift.cli.shared.output import print_note, warn
 from ringrift.cli.shared.target import LOCAL_NODE, Target
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.release import GitSource
-from ringrift.node.runtime.profile import absolute_profile
 from ringrift.ops.watch import Watcher, WatchSettings, retire_watcher
 from ringrift.ops.watch_service import install_watch, uninstall_watch
+from ringrift.settings.profile import absolute_profile
 from ringrift.wire.text import printable
 
 

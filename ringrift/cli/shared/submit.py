@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.target import Target, open_client, open_registry
-from ringrift.location.locate import Need
 from ringrift.ops.action_checks import require_possible
 from ringrift.present.nodes import build_display_names
+from ringrift.settings.location.locate import Need
 from ringrift.wire import actions
 from ringrift.wire.impact import ActionWarning, action_warnings, stop_warnings
 

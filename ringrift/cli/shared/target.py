@@ -11,7 +11,7 @@ from cyclopts import Parameter
 
 from ringrift.cli.shared.options import DataDirectory, NodeProfile
 from ringrift.cli.shared.output import print_note, warn
-from ringrift.location.locate import Need
+from ringrift.settings.location.locate import Need
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client

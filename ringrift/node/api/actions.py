@@ -34,7 +34,6 @@ from ringrift.node.pipeline.cluster.devices import get_lookahead_feature
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands
 from ringrift.node.state.commands import AddWork, Command, CommandError
 from ringrift.node.state.results import Done, Queued, Refused, format_result_message
@@ -42,6 +41,7 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import EvaluationWork, payload_kind
+from ringrift.settings.schema import Settings
 from ringrift.train.base.header import read_lookahead_version
 from ringrift.wire import actions
 from ringrift.wire.actions import (

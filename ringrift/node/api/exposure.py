@@ -15,8 +15,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from ringrift.node.api.routes import build_app
 from ringrift.node.net.access import Access, ApiRoute, error_response, is_local_host, select_routes
 from ringrift.node.net.owner_only import HEALTH_PATH, PUBLIC_PATHS, OwnerOnly
-from ringrift.node.runtime.listen import is_local_address
-from ringrift.node.runtime.settings import HttpSettings
+from ringrift.settings.listen import is_local_address
+from ringrift.settings.schema import HttpSettings
 
 
 class ReadOnlyApp:

@@ -12,10 +12,10 @@ from ringrift.node.pipeline.models.seeding import (
     choose_source,
     is_transferable,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
 
 

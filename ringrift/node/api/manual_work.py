@@ -25,11 +25,11 @@ from ringrift.node.pipeline.training.training_jobs import (
     needs_warm_start,
     plan_training_job,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs, TrainingWork, payload_kind
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,

@@ -3,7 +3,7 @@
 from msgspec.structs import asdict
 
 from ringrift.node.pipeline.shared import SHARED_SECTIONS
-from ringrift.node.runtime.settings import SECTIONS, Settings
+from ringrift.settings.schema import SECTIONS, Settings
 from ringrift.wire.setting_names import display_name
 
 HIDDEN = "(set)"

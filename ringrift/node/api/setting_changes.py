@@ -13,12 +13,12 @@ from ringrift.node.pipeline.shared import (
     resolve_initial_configs,
     with_json_values,
 )
-from ringrift.node.runtime.conflicts import find_conflicts
-from ringrift.node.runtime.profile import expand_configs
-from ringrift.node.runtime.settings import Settings, SettingsError, validate_settings
 from ringrift.node.state import commands
 from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.conflicts import find_conflicts
+from ringrift.settings.profile import expand_configs
+from ringrift.settings.schema import Settings, SettingsError, validate_settings
 from ringrift.wire.presets import INTERMEDIATE_PRESETS, LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE

@@ -32,7 +32,7 @@ from ringrift.node.net.access import (
     json_response,
     parse_unsigned,
 )
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
+from ringrift.settings.disk_space import get_free_disk_bytes
 
 MAX_DOWNLOADS = 8
 """The limit on concurrent downloads. Further requests receive 503 with `Retry-After`."""

@@ -7,10 +7,10 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.evaluation.budget import may_start_test
 from ringrift.node.pipeline.evaluation.challenges import is_running, list_queues
 from ringrift.node.pipeline.evaluation.matches import Challenge
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.fixed_length import run_test
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView

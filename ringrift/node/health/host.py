@@ -15,9 +15,9 @@ from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.macos import detect_max_memory_tier, read_kernel_tier
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
-from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.runtime.settings import NodeSettings
+from ringrift.settings.disk_space import DiskSpace, find_fullest_disk
+from ringrift.settings.schema import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.nvml import GpuReading, query_gpus
 from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, SoftState

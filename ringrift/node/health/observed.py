@@ -10,9 +10,9 @@ from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.membership.tailnet_machine import TailnetMachine
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES, Shares
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item
+from ringrift.settings.schema import Settings
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
     CircuitView,

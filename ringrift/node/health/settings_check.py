@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 from ringrift.base.clock import Clock
 from ringrift.node.pipeline.shared import SHARED_SECTIONS
-from ringrift.node.runtime.conflicts import Conflict, find_conflicts
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.conflicts import Conflict, find_conflicts
+from ringrift.settings.schema import Settings
 from ringrift.wire.problems import kinds
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FixStep

@@ -38,7 +38,13 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.directory import (
+from ringrift.node.runtime.guarded_disk import GuardedDisk
+from ringrift.node.runtime.known_secrets import find_node_secrets
+from ringrift.node.runtime.reporting import logging_to
+from ringrift.node.state.formats import FormatError
+from ringrift.node.state.members import Boot, Reach
+from ringrift.node.state.snapshot import SnapshotError
+from ringrift.settings.directory import (
     Identity,
     NodePaths,
     PathError,
@@ -47,14 +53,8 @@ from ringrift.node.runtime.directory import (
     save_profile_name,
     start_next_boot,
 )
-from ringrift.node.runtime.guarded_disk import GuardedDisk
-from ringrift.node.runtime.known_secrets import find_node_secrets
-from ringrift.node.runtime.listen import is_local_address, list_listen_addresses
-from ringrift.node.runtime.reporting import logging_to
-from ringrift.node.runtime.settings import Settings, SettingsError
-from ringrift.node.state.formats import FormatError
-from ringrift.node.state.members import Boot, Reach
-from ringrift.node.state.snapshot import SnapshotError
+from ringrift.settings.listen import is_local_address, list_listen_addresses
+from ringrift.settings.schema import Settings, SettingsError
 from ringrift.wire.certificates import CertificateError, is_node_certificate
 from ringrift.wire.join import TOKEN_VARIABLE
 from ringrift.wire.redaction import REDACTOR

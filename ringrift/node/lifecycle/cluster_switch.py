@@ -25,9 +25,9 @@ from ringrift.node.raft.storage import (
     delete_log_and_snapshots,
     read_vote,
 )
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire.raft import Entry
 
 DRAFT = "log.draft"

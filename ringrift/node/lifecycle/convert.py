@@ -25,9 +25,9 @@ from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log, require
 from ringrift.node.net import credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands
 from ringrift.node.state.results import Refused, SessionLost
+from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Timing
 from ringrift.wire.raft import NO_SESSION, Entry

@@ -10,14 +10,14 @@ from contextlib import closing
 
 from ringrift.base.disk import RealDisk
 from ringrift.base.writing import create_directory, write_private_file
-from ringrift.location.join_addresses import save_join_address
 from ringrift.node.lifecycle.role_change import prepare_next_boot
 from ringrift.node.lifecycle.root_key import encode_root
 from ringrift.node.lifecycle.seeds import save_seeds
 from ringrift.node.net import credentials as own
 from ringrift.node.raft import storage
 from ringrift.node.raft.storage import read_vote
-from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
+from ringrift.settings.directory import Identity, NodePaths, PathError, write_identity
+from ringrift.settings.location.join_addresses import save_join_address
 from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 

@@ -7,12 +7,12 @@ missing identity, Raft log or certificate indicates data loss, which a new clust
 import os
 from pathlib import Path
 
-from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.lifecycle import intent
 from ringrift.node.raft import storage
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.runtime.preflight import require_usable
+from ringrift.settings.directory import NodePaths, PathError, read_identity
+from ringrift.settings.location.paths import REPLACED_PREFIX
 
 _FIX = (
     "Check that the disk is mounted and put the missing files back, or use an empty directory "

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Literal, get_args
 
 from ringrift.base.writing import fsync_path
-from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
+from ringrift.settings.directory import NodePaths, PathError, make_directory
 
 Operation = Literal["init", "join", "leave", "restore"]
 

@@ -24,7 +24,7 @@ from ringrift.node.lifecycle.restore_target import (
     unarchive_node_files,
 )
 from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.runtime.directory import NodePaths, read_identity
+from ringrift.settings.directory import NodePaths, read_identity
 from ringrift.wire.join import Token
 
 

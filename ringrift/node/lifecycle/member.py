@@ -20,8 +20,6 @@ from ringrift.build import build_id
 from ringrift.node.health.host import torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.runtime.profile import sanitize_name
-from ringrift.node.runtime.settings import GpuSettings, Settings, WorkerSettings
 from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.state import formats
 from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
@@ -29,6 +27,8 @@ from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator, select_visible_gpus
+from ringrift.settings.profile import sanitize_name
+from ringrift.settings.schema import GpuSettings, Settings, WorkerSettings
 from ringrift.train.base.nvml import GpuReading, query_gpus
 from ringrift.wire.join import Timing
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
-from ringrift.location.paths import resolve_data_directory
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import Settings, SettingsError
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.paths import resolve_data_directory
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import Settings, SettingsError
 from ringrift.wire.text import printable_lines
 
 MAX_PORT = 65_535

@@ -19,7 +19,6 @@ from ringrift.node.net import credentials as own
 from ringrift.node.raft.storage import (
     Storage,
 )
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.audit import AuditLine
@@ -29,6 +28,7 @@ from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Refused, format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.settings.directory import Identity, NodePaths, read_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken
 from ringrift.wire.raft import NO_SESSION, Entry

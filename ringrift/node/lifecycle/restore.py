@@ -39,8 +39,8 @@ from ringrift.node.lifecycle.restore_target import (
 from ringrift.node.lifecycle.root_key import find_default_root
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import Identity, NodePaths, read_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, write_rejoin
 

@@ -13,12 +13,12 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.base.writing import create_directory, fsync_path
 from ringrift.builtin.history import count_builtin_games
-from ringrift.location.contents import holds_standalone_node
-from ringrift.location.paths import REPLACED_PREFIX
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.contents import holds_standalone_node
+from ringrift.settings.location.paths import REPLACED_PREFIX
 from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"

@@ -20,9 +20,9 @@ from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, MetricValue, ProblemView
 

@@ -15,7 +15,7 @@ from ringrift.node.lifecycle.recovery import (
     require_identity,
 )
 from ringrift.node.net import credentials as own
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
 from ringrift.wire import certificates
 
 FINGERPRINT_CHARS = 12

@@ -11,9 +11,9 @@ import pkgutil
 import sys
 from importlib import import_module
 
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.state import formats
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
 
 JOB_MODULES = (
     "job",

@@ -17,7 +17,7 @@ from ringrift.node.membership.addresses import AddressBook, Hint, list_local_add
 from ringrift.node.membership.mdns import Announcement, Mdns, MdnsError, ServiceCache
 from ringrift.node.membership.tailnet_machine import TailnetMachine
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import DiscoverySettings
+from ringrift.settings.schema import DiscoverySettings
 
 POLL_INTERVAL_S = 60.0
 MIN_BACKOFF_S = 5.0

@@ -38,11 +38,11 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS, Timing
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import Identity
+from ringrift.settings.schema import PeersSettings
 from ringrift.wire import peer as p
 from ringrift.wire.address import parse_address
 from ringrift.wire.certificates import Subject, encode_certificates

@@ -10,8 +10,8 @@ from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.net.link import Link
 from ringrift.node.net.peers import NodeAddress, Peers, Reachability
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PeersSettings
 from ringrift.wire.peer import DIAL_BACK_PROTOCOL
 
 MAX_PROBERS = 3

@@ -31,9 +31,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.base.clock import Clock
 from ringrift.base.limits import PSUTIL_ERRORS, get_open_file_limit
-from ringrift.node.runtime.listen import is_local_address
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
+from ringrift.settings.listen import is_local_address
 from ringrift.wire.problems import kinds
 
 CLOSE_TIMEOUT_S = 1.0

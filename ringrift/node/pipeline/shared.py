@@ -15,15 +15,15 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from ringrift.engine.config import CONFIGS
-from ringrift.node.runtime.settings import (
+from ringrift.node.state.commands import Command, ShareSettings
+from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import (
     MAX_SIMULATIONS,
     PipelineSettings,
     PromotionSettings,
     Settings,
     get_config_factor,
 )
-from ringrift.node.state.commands import Command, ShareSettings
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import convert
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, get_args
 
-from ringrift.node.runtime.settings import GpuSettings
+from ringrift.settings.schema import GpuSettings
 from ringrift.wire.check import REQUIRED_STAGES, Stage, StageResult
 from ringrift.wire.job import GpuFeature
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.settings import SECTIONS, Settings
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import SECTIONS, Settings
 from ringrift.wire.redaction import find_secrets
 
 KEY_FILES = ("node.key", "signer.key")

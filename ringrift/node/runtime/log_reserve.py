@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ringrift.base.writing import atomic_write
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
+from ringrift.settings.disk_space import get_free_disk_bytes
 
 FILES: Final = 32
 FILE_BYTES: Final = 128 << 10

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.clock import Clock
-from ringrift.node.runtime.settings import NodeSettings
+from ringrift.settings.schema import NodeSettings
 from ringrift.wire.problems.kinds import LOOP_FAILS
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.reports import sanitize_problem

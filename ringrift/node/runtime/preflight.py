@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from ringrift.node.runtime.directory import MountError, NodePaths, PathError
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.startup_errors import is_temporary
+from ringrift.settings.directory import MountError, NodePaths, PathError
 from ringrift.wire.problems.kinds import DIRECTORY_UNUSABLE, FILE_UNUSABLE
 
 SENTINEL_LOG = "sentinel.jsonl"

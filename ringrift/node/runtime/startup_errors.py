@@ -3,7 +3,7 @@
 import errno
 
 from ringrift.base.lock import LockHeldError
-from ringrift.node.runtime.directory import MountError
+from ringrift.settings.directory import MountError
 
 TEMPORARY_ERRNOS = frozenset(
     {

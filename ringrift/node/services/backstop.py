@@ -6,10 +6,10 @@ from ringrift.base.format import format_duration
 from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.service import Service
 from ringrift.node.services.replication import ReplicationService
 from ringrift.node.worker.worker import Worker
+from ringrift.settings.schema import WorkerSettings
 
 POLL_INTERVAL_S = 1.0
 

@@ -15,8 +15,8 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.runtime.profile import absolute_profile
 from ringrift.node.service import Service
+from ringrift.settings.profile import absolute_profile
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
 from ringrift.wire.problems import kinds
 

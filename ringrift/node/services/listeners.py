@@ -12,9 +12,9 @@ from ringrift.node.api.routes import build_app
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import Access, ApiRoute, select_routes
 from ringrift.node.net.server import Bind, bind_unix, bind_when_available, build_server_loop
-from ringrift.node.runtime.listen import list_listen_addresses
 from ringrift.node.runtime.loops import Body, Loop, LoopReporter
 from ringrift.node.service import Service
+from ringrift.settings.listen import list_listen_addresses
 
 
 class ListenerService(Service):

@@ -11,12 +11,12 @@ from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.lifecycle.member import Membership, add_measurements, node_name
 from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
-from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.environment import EnvironmentMonitor
 from ringrift.node.state.commands import JoinMember
 from ringrift.node.state.members import Reach
+from ringrift.settings.directory import Identity
 from ringrift.wire.certificates import root_fingerprint
 from ringrift.wire.reports import NodeReport
 

@@ -13,7 +13,6 @@ from ringrift.node.data.keeper import KEEP_TOPIC, Keeper, KeeperClient
 from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import MAX_SCAN_INTERVAL_S, Replication, Retention
 from ringrift.node.health.observed import Observation
-from ringrift.node.runtime.disk_space import measure_disk
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
@@ -26,6 +25,7 @@ from ringrift.node.worker.sample_cache import (
     scan_sample_caches,
 )
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
+from ringrift.settings.disk_space import measure_disk
 
 
 class ReplicationService(Service):

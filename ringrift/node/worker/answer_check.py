@@ -7,12 +7,12 @@ from typing import Final
 
 import trio
 
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.worker import inference_server
 from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.node.worker.gpu_check import check_gpus
+from ringrift.settings.schema import Settings
 from ringrift.wire.check import REQUIRED_STAGES, Cause, Stage
 from ringrift.wire.work_kinds import Kind
 

@@ -22,8 +22,6 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
     Command,
     CommandError,
@@ -68,6 +66,8 @@ from ringrift.node.worker.workspace import (
     add_shard_metrics,
     claim_directory,
 )
+from ringrift.settings.disk_space import get_free_disk_bytes
+from ringrift.settings.schema import WorkerSettings
 from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.wire.job import (
     FETCH_UNIT,

@@ -11,13 +11,13 @@ from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import write_private_file
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import FailCheck, PassCheck
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import DIRECTORY, CheckFailure, check_answers, list_stages
 from ringrift.node.worker.attempt import Propose
 from ringrift.node.worker.workspace import JobRecovery, Workspace
+from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue

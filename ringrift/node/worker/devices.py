@@ -6,8 +6,8 @@ from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
 
 from ringrift.node.runtime.gpu_features import GpuCheckReport, list_disabled_features
-from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker.kinds import get_job_handler, job_kind
+from ringrift.settings.schema import GpuSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE as VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.gpus import format_cuda_unavailable
 from ringrift.train.base.nvml import GpuReading

@@ -12,7 +12,6 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.runtime.gpu_features import is_inoperable
-from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker import inference_server
 from ringrift.node.worker.check_job import run_stages, with_variables
@@ -21,6 +20,7 @@ from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.node.worker.gpu_check import OnResult, check_gpus
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
+from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.train.base.boards import is_large_board
 from ringrift.wire.check import Stage, StageResult
 from ringrift.wire.job import CheckWorkload, Preset, SelfplayJob

@@ -25,7 +25,6 @@ from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
@@ -42,6 +41,7 @@ from ringrift.node.worker.workspace import (
     claim_directory,
     list_claim_directories,
 )
+from ringrift.settings.schema import PipelineSettings, WorkerSettings
 from ringrift.wire.job import Failed, JobLine, Progress
 
 POLL_INTERVAL_S = 1.0

@@ -18,7 +18,6 @@ from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
 from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
     ClaimWork,
     CompleteWork,
@@ -39,6 +38,7 @@ from ringrift.node.worker.workspace import (
     Workspace,
     fetch_without_peers,
 )
+from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.problems.kinds import JOB_STALLED
 from ringrift.wire.reports import ClaimGate, shorten

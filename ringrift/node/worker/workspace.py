@@ -29,9 +29,7 @@ from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.features import Features
 from ringrift.node.state.formats import encode
@@ -42,6 +40,8 @@ from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import WorkerSettings
 from ringrift.train.data.shards import RecordError, read_metrics, read_shard
 from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.wire import game_files

@@ -17,11 +17,11 @@ from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.recovery import RecoveryError
-from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
 from ringrift.ops.imports.deduplication import Deduplicator, ShardContents, UnverifiableError
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.disk_space import get_free_disk_bytes
 from ringrift.train.base.header import has_lookahead, read_lookahead_version
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.run_ids import derive_run_id

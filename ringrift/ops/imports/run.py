@@ -15,8 +15,6 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.signals import defer_interrupts
 from ringrift.base.versions import explain_unreadable
-from ringrift.location.paths import REPLACED_PREFIX
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
 from ringrift.ops.imports.counts import GameCounts
 from ringrift.ops.imports.destination import ClusterDestination, DryRunDestination
@@ -25,6 +23,8 @@ from ringrift.ops.imports.importer import RETRYABLE, DuplicateError, Importer, N
 from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.ops.imports.labels import MAX_LABEL_CHARS, label_directory, normalize_label
 from ringrift.registry import ModelReferenceError, parse_reference
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.location.paths import REPLACED_PREFIX
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import restore_original
 from ringrift.train.data.archive.errors import SourceError, UnrelatedFileError

@@ -11,9 +11,9 @@ from typing import BinaryIO
 import msgspec
 
 from ringrift.client import ClientError
-from ringrift.node.runtime.directory import PathError
 from ringrift.node.runtime.log_records import format_line
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.directory import PathError
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.logs import LogLineView
 from ringrift.wire.redaction import REDACTOR, LineRedactor
 from ringrift.wire.text import escape_controls

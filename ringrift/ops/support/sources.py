@@ -20,11 +20,8 @@ from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.connection.failover import NodeConnection
-from ringrift.node.runtime.directory import read_identity, read_profile_name
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import redact_settings
 from ringrift.node.state.formats import NEWEST
 from ringrift.ops.exports.output_file import choose_output_path, create_output_file
 from ringrift.ops.local_logs import LocalLogs
@@ -34,6 +31,9 @@ from ringrift.ops.support.archive import (
     SupportArchive,
     sanitize_file_name,
 )
+from ringrift.settings.directory import read_identity, read_profile_name
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import redact_settings
 from ringrift.wire.logs import MAX_LOG_LINES, LogLineView
 from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.views import StatusView, WorkView

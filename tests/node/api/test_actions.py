@@ -12,7 +12,6 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import CommitResult, NotLeaderError
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.commands import Command
 from ringrift.node.state.formats import (
@@ -21,6 +20,7 @@ from ringrift.node.state.formats import (
 )
 from ringrift.node.state.models import Imported
 from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
+from ringrift.settings.schema import Settings
 from ringrift.wire.actions import (
     ActionRequest,
     AddEvaluation,

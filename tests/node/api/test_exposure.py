@@ -16,9 +16,9 @@ from ringrift.node.api.exposure import ReadOnlyApp, is_allowed_host
 from ringrift.node.net import local_peer, server
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.net.owner_only import is_stranger
-from ringrift.node.runtime.listen import list_listen_addresses
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import HttpSettings, SettingsError
+from ringrift.settings.listen import list_listen_addresses
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import HttpSettings, SettingsError
 from tests.support.node.api.exposure import EXPOSED_PATHS
 from tests.support.node.process import NodeProcess
 from tools.docgen.http_api import read_routes

@@ -8,8 +8,8 @@ from ringrift.node.api.node_settings import list_changed_settings
 from ringrift.node.api.work_views import MAX_WORK_SHOWN, MIN_PENDING_SHOWN
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reports import ReceivedReport, build_job_reports
-from ringrift.node.runtime import settings as s
 from ringrift.node.state import commands as c
+from ringrift.settings import schema as s
 from ringrift.wire.job import EXPORT_UNIT
 from ringrift.wire.reports import BackupReport, NodeReport
 from ringrift.wire.views import (

@@ -2,8 +2,8 @@
 
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.pipeline import shared
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
+from ringrift.settings.schema import Settings
 from ringrift.wire.views import SettingView
 from tests.support.node.state.cluster import Ledger, join_command
 

@@ -18,10 +18,10 @@ from ringrift.node.pipeline.models.ratings import (
     snapshot_registry,
 )
 from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.present.live_view import format_new_model
 from ringrift.present.model_index import NO_MODELS
+from ringrift.settings.schema import PipelineSettings
 from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState

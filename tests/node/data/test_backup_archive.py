@@ -18,8 +18,8 @@ from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle.recovery import inspect_log
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.commands import ReportFiles
+from ringrift.settings.directory import NodePaths
 from tests.support.node.data.backup_site import MeteredStore, Site, cli, damage, is_intact
 from tests.support.node.data.blob_cluster import put_blob
 

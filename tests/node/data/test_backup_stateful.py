@@ -29,13 +29,13 @@ from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.restore import RestoreOptions, commit, plan_restore, restore_files
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import retirement
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish_locally
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import Settings
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.blocking import run_inline
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact

@@ -8,9 +8,9 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
 from tests.support.node.health.observations import cluster, observed

@@ -16,13 +16,13 @@ from ringrift.node.health.queue.waiting import CHECKS, PREEMPTIBLE_KIND, QueueEx
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import EvaluationWork, Kind, Needs
 from ringrift.node.worker.admission import Admission, Slots, decide_admission
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.node.worker.worker import Worker
 from ringrift.node.worker.workspace import Workspace
+from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import WaitReasonView
 from ringrift.wire.work_kinds import WORK_KINDS

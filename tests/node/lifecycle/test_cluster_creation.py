@@ -16,9 +16,9 @@ from ringrift.node.lifecycle.convert import convert_standalone, finish_conversio
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
-from ringrift.node.runtime.profile import load_settings
 from ringrift.ops.startup import check_start
+from ringrift.settings.directory import NodePaths, PathError, read_identity, start_next_boot
+from ringrift.settings.profile import load_settings
 from tests.support.paths import ROOT, create_files
 
 # Every log starts in format 1, and is upgraded only once the node runs.

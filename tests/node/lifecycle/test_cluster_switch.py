@@ -27,8 +27,8 @@ from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState
 from ringrift.node.raft.storage import Storage
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.overlay_disk import OverlayDisk
+from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken
 from tests.support.node.lifecycle.recovery_site import (

@@ -17,7 +17,7 @@ import pytest
 
 from ringrift.cli.main import build_parser, exit_on_error
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
+from ringrift.settings.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess, games, wait_for_all

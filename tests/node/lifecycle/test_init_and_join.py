@@ -29,9 +29,9 @@ from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
-from ringrift.node.runtime.directory import Identity, NodePaths, PathError
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
+from ringrift.settings.directory import Identity, NodePaths, PathError
 from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, Place, Token
 from tests.support.blocking import run_inline

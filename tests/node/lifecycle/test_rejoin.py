@@ -18,7 +18,7 @@ from ringrift.node.lifecycle.recovery import (
 from ringrift.node.lifecycle.root_key import authorize_signer, read_root, renew_expired_certificate
 from ringrift.node.net import credentials as own
 from ringrift.node.net.link import FrameError, FrameReader, encode_frame
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from ringrift.wire import peer as p
 from ringrift.wire.join import (

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.location.join_addresses import load_join_addresses, save_join_address
 from ringrift.node.lifecycle import seeds
-from ringrift.node.runtime.directory import Identity, NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
+from ringrift.settings.directory import Identity, NodePaths
+from ringrift.settings.location.join_addresses import load_join_addresses, save_join_address
 from ringrift.wire.join import Place
 from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import CLUSTER_ID, Ledger

@@ -15,14 +15,14 @@ import pytest
 from ringrift.base.disk import write_atomically
 from ringrift.node.lifecycle.environment.storage import StorageMonitor
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import (
+from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
+from ringrift.node.runtime.preflight import find_unusable, require_usable
+from ringrift.settings.directory import (
     NodePaths,
     PathError,
     lock_data_directory,
     start_next_boot,
 )
-from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
-from ringrift.node.runtime.preflight import find_unusable, require_usable
 from ringrift.wire import certificates
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.processes import open_process

@@ -20,8 +20,8 @@ from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.credentials import send_peer_request
 from ringrift.node.net.tls import TlsDialer
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy
 from ringrift.wire.tunnel import AsyncTransport, Transport
 from tests.support.cli import ringrift

@@ -11,8 +11,8 @@ from trio.testing import MockClock
 from ringrift.node.membership.tailscale import parse_tailscale_status
 from ringrift.node.net.peers import NodeAddress
 from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import PeersSettings, SettingsError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
 from tests.support.node.net.mesh_network import MeshNetwork
 from tests.support.node.process import games

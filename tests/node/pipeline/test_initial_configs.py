@@ -9,10 +9,10 @@ from ringrift.node.pipeline.shared import (
     effective_section,
     share_leader_profile,
 )
-from ringrift.node.runtime.directory import NodePaths, note_profile_change, save_profile_name
-from ringrift.node.runtime.profile import load_settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.settings.directory import NodePaths, note_profile_change, save_profile_name
+from ringrift.settings.profile import load_settings
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 

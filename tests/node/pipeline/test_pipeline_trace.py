@@ -15,10 +15,10 @@ from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import training_jobs
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Outcome, SelfplayWork, TrainingWork
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.state.cluster import (
     CONFIG,

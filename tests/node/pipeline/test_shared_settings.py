@@ -7,9 +7,9 @@ from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline import shared
 from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
+from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 from tests.support.node.state.cluster import Ledger, join_command
 
 FIRST = Settings(profile="first", pipeline=PipelineSettings(configs=("hex8_2p", "hex8_3p")))

@@ -14,12 +14,12 @@ from ringrift.base.limits import detect_usable_memory
 from ringrift.doctor.machine import check_memory
 from ringrift.node.health import host
 from ringrift.node.membership.tailscale import parse_tailscale_status
-from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.preflight import require_usable
-from ringrift.node.runtime.settings import NodeSettings
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.ops.node_processes import find_node_processes
+from ringrift.settings.directory import NodePaths, PathError
+from ringrift.settings.schema import NodeSettings
 from ringrift.train.base.nvml import GpuReading
 from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock

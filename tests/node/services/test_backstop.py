@@ -2,8 +2,8 @@
 
 import pytest
 
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.services.backstop import SpendingBackstop, WorkerActivity
+from ringrift.settings.schema import WorkerSettings
 
 SETTINGS = WorkerSettings(exit_when_idle_s=100, exit_without_leader_s=300)
 IDLE = {"is_ephemeral": True, "has_leader": True, "has_jobs": False, "has_files_at_risk": False}

@@ -22,11 +22,11 @@ from ringrift.node.pipeline.models.parents import select_lineage
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
-from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_VERSION_2, NEWEST
+from ringrift.settings.profile import list_builtin_profiles, load_settings
+from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import GainView, TrendView

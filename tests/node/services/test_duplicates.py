@@ -9,9 +9,9 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.services.duplicates import DuplicateCheck
+from ringrift.settings.directory import NodePaths, start_next_boot, write_identity
 from ringrift.wire.problems.kinds import DUPLICATE_NODE
 from tests.support.node.context import fake_context
 from tests.support.node.health.monitor import Monitor

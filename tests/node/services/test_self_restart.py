@@ -8,11 +8,11 @@ import trio
 
 from ringrift.node.lifecycle.self_restart import may_restart
 from ringrift.node.runtime.circuits import FAILURES_PER_TIER, CircuitBreakers
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.services import self_restart
 from ringrift.node.state import commands as c
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.worker import JOB_BACKOFF
+from ringrift.settings.directory import NodePaths
 from ringrift.train.base.nvml import GpuReading
 from tests.support.blocking import run_inline
 from tests.support.node.context import fake_context

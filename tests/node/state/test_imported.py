@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training.training_jobs import schedule_training
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS, require
 from ringrift.node.state.models import Imported, Verdict
@@ -13,6 +12,7 @@ from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, TrainingWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.events import GamesImported, ModelImported
 from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.state.cluster import (

@@ -8,13 +8,13 @@ import pytest
 
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LARGE_QUEUES
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
 from ringrift.node.state.work import MAX_LIVE_ITEMS_V3, WORK_STATES, live_item_limit
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.node.state.cluster import (
     CLUSTER_ID,

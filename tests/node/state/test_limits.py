@@ -5,7 +5,6 @@ from functools import partial
 from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
 from ringrift.node.pipeline.training.training_jobs import schedule_training
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import (
     audit,
     members,
@@ -21,6 +20,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
 from ringrift.node.state.table import encode_row
+from ringrift.settings.schema import PipelineSettings
 from tests.support.node.state.cluster import (
     CONFIG,
     SELFPLAY,

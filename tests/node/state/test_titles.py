@@ -6,10 +6,10 @@ from msgspec import UNSET
 from ringrift.node.controllers import create_lease_table
 from ringrift.node.pipeline.cluster.expiry import LOST_CHAMPION_TIMEOUT_S
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.titles import CPU_CHAMPION, GPU_MODEL_BYTES, get_title
+from ringrift.settings.schema import Settings
 from ringrift.wire.actions import SetChampion
 from ringrift.wire.presets import GPU_ONLY_PRESETS, PARAMETERS
 from tests.support.node.api.operator_actions import perform

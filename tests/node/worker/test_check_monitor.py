@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import KNOWN_ANSWERS, NEWEST
 from ringrift.node.worker import answer_check, check_monitor
@@ -16,6 +15,7 @@ from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import CheckFailure, check_answers
 from ringrift.node.worker.check_monitor import CHECK_INTERVAL_S, FIRST_CHECK_S, CheckMonitor
 from ringrift.node.worker.workspace import JobRecovery, Workspace
+from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.check import StageResult
 from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command

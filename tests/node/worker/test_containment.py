@@ -17,13 +17,13 @@ from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, RESULT_CODES, require
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.attempt import Attempt, FinalCommand
 from ringrift.node.worker.worker import Worker
 from ringrift.node.worker.workspace import Workspace
+from ringrift.settings.schema import PipelineSettings, WorkerSettings
 from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.peer import SoftState
 from ringrift.wire.work_kinds import WORK_KINDS

@@ -8,11 +8,11 @@ import trio
 
 from ringrift.doctor.gpu import check_shared_memory, describe_report
 from ringrift.node.runtime.gpu_features import summarize_results
-from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker import check_job, gpu_check
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.gpu_check import check_gpus
 from ringrift.node.worker.gpu_monitor import RETEST_INTERVAL_S, GpuMonitor, describe_gpu_faults
+from ringrift.settings.schema import GpuSettings
 from ringrift.wire.check import StageResult
 from ringrift.wire.job import TrainingJob
 from tests.support.node.virtual_clock import VirtualClock

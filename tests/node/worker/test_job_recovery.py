@@ -16,7 +16,6 @@ from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.features import Features
 from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST, SHARD_QUALITY
@@ -29,6 +28,7 @@ from ringrift.node.worker.workspace import (
     claim_directory,
     list_claim_directories,
 )
+from ringrift.settings.schema import WorkerSettings
 from ringrift.train.data.shards import (
     GameRecord,
     PackedGame,

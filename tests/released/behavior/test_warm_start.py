@@ -4,8 +4,8 @@ import pytest
 
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import WARM_STARTS
+from ringrift.settings.schema import PipelineSettings
 from tests.node.pipeline.selfplay.test_warm_start import WARM, next_games
 from tests.support.node.state.cluster import Ledger
 

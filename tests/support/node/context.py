@@ -5,7 +5,7 @@ from typing import Any
 from unittest.mock import Mock
 
 from ringrift.node.runtime.activity import Activity
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.schema import Settings
 from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock
 

@@ -15,8 +15,8 @@ import torch
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.worker.gpu_diagnosis import build_sample_job
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.check import throughput
 from ringrift.train.check.stages import run_stage
 from ringrift.train.games.batch import GameBatch

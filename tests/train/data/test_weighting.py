@@ -8,7 +8,7 @@ import pytest
 from ringrift.engine import state
 from ringrift.engine.state import CAPTURE, CHAIN_CAPTURE, MOVEMENT, RING_PLACEMENT
 from ringrift.node.pipeline.feedback.intensity import ELO_WEIGHTINGS
-from ringrift.node.runtime.settings import WeightingName
+from ringrift.settings.schema import WeightingName
 from ringrift.train.data.dataset import FIELDS, Dataset
 from ringrift.train.data.sampling import (
     STRATEGIES,

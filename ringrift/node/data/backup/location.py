@@ -12,7 +12,7 @@ from ringrift.base.paths import expand_home
 from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupUsageError
-from ringrift.node.runtime.settings import BackupSettings
+from ringrift.settings.schema import BackupSettings
 from ringrift.wire.proxy import Proxy
 
 S3 = "s3://"

@@ -33,8 +33,8 @@ from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_game
 from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.error_groups import unwrap_errors
-from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import BackupSettings
 from ringrift.wire.backup import BackupRequest
 
 MAX_CAPTURES = 3

@@ -10,8 +10,8 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.cluster.tracks import find_track
 from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.runtime.settings import FACTOR_RANGE, get_config_factor
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import FACTOR_RANGE, get_config_factor
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FEEDBACK_SETTING, FixStep, ProblemView

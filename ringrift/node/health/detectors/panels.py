@@ -10,10 +10,10 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.evaluation.challenges import list_queues
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.members import Conduct, Member
 from ringrift.node.state.panels import Abandonments
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import Settings
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView

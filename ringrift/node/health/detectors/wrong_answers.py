@@ -6,7 +6,7 @@ from ringrift.base.format import format_duration
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training.retirement import MAX_REPAIR_S
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.problems import kinds
 from ringrift.wire.reports import sanitize_text
 from ringrift.wire.views import FixStep, ProblemView

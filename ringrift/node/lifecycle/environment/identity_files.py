@@ -8,11 +8,11 @@ import structlog
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, write_private_file
-from ringrift.location.join_addresses import load_join_addresses
 from ringrift.node.lifecycle.seeds import load_seeds
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.settings.directory import NodePaths, PathError, read_identity
+from ringrift.settings.location.join_addresses import load_join_addresses
 from ringrift.wire.certificates import CertificateError
 from ringrift.wire.problems import kinds
 

@@ -6,8 +6,8 @@ from functools import partial
 from ringrift.base.clock import Clock, ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SECTIONS, Settings, SettingsError
 from ringrift.wire.problems import kinds
 from ringrift.wire.setting_names import display_name
 

@@ -5,10 +5,10 @@ from ringrift.node.pipeline.cluster.tracks import (
     is_gpu_model,
     iter_track,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.presets import describe_architecture
 
 

@@ -16,9 +16,9 @@ from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.shared import BEST_FIRST_COST, scale_search_budget
-from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, TrainingWork
+from ringrift.settings.schema import MAX_SIMULATIONS, PipelineSettings
 from ringrift.stats.schedule import MAX_SAMPLES_PER_GAME, SAMPLES_PER_THREAD, long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 

@@ -14,11 +14,11 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CPU_CHAMPION, get_title
 from ringrift.node.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK, Item, training_track
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import GPU_ONLY_PRESETS, SERVABLE_PRESETS, find_preset
 

@@ -6,10 +6,10 @@ from typing import Final, NamedTuple
 
 from ringrift.node.pipeline.evaluation.matches import Challenge
 from ringrift.node.pipeline.training.trainers import count_training_slots
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.time_index import Purpose, WorkGroup
 from ringrift.node.state.work import EvaluationWork, Item
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TitleName
 
 MAX_TEST_DELAY_MS: Final = 30 * 60_000

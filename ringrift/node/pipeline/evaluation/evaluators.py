@@ -16,12 +16,12 @@ from ringrift.node.pipeline.evaluation.matches import (
     choose_match_simulations,
 )
 from ringrift.node.runtime.circuits import BackoffPolicy
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.capacity import find_missing_capability
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs
+from ringrift.settings.schema import Settings
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.panels import MIN_PANEL_SIZE
 

@@ -10,7 +10,6 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.tracks import architecture_name, architectures_differ
-from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
@@ -21,6 +20,7 @@ from ringrift.node.state.work import (
     EvaluationWork,
     Item,
 )
+from ringrift.settings.schema import MAX_SIMULATIONS, PipelineSettings
 from ringrift.stats import promotion as rules
 from ringrift.train.base.boards import is_large_board
 from ringrift.wire.actions import TitleName

@@ -21,7 +21,6 @@ from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import MAX_MATCHES, Model
 from ringrift.node.state.state import ClusterState
@@ -32,6 +31,7 @@ from ringrift.node.state.work import (
     EqualTimeOutcome,
     EvaluationWork,
 )
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.stats.promotion import HEURISTIC, expected_win_rate
 from ringrift.stats.rating import ELO_PER_NAT, Rating

@@ -21,9 +21,9 @@ from ringrift.node.pipeline.feedback.intensity import list_intensity_factors
 from ringrift.node.pipeline.feedback.quality import MIN_INTENSITY, QualityEstimate
 from ringrift.node.pipeline.models.growth import find_trial, is_due
 from ringrift.node.pipeline.models.parents import check_regression
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.feedback.boosts import MAX_BOOST
 from ringrift.stats.feedback.curriculum import (
     MAX_WEIGHT,

@@ -13,9 +13,9 @@ from ringrift.node.pipeline.feedback.quality import (
     exclude_poor_shards,
 )
 from ringrift.node.pipeline.models.source_ratings import estimate_source_elos
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork, training_track
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.views.learning import Adjustment
 
 MIN_BATCH_SIZE: Final = 16

@@ -16,10 +16,10 @@ from msgspec import UNSET
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.tracks import find_champion_track
 from ringrift.node.pipeline.shared import scale_search_budget
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.feedback import clamp
 from ringrift.stats.feedback.boosts import QUALITY_BOOST, decay_boost
 from ringrift.stats.feedback.curriculum import select_intensity

@@ -17,11 +17,11 @@ from typing import Final, NamedTuple
 from ringrift.node.pipeline.cluster.earlier_games import count_earlier_games
 from ringrift.node.pipeline.cluster.tracks import allows_gpu_track, architecture_name
 from ringrift.node.pipeline.models.titles import find_holder
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CPU_CHAMPION
 from ringrift.node.state.work import GROWTH_TRACK
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import GROWTH_STEPS, find_preset
 

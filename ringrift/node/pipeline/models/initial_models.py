@@ -10,8 +10,8 @@ an upgrade. There, the built-in model is an ordinary candidate, and the promotio
 from collections.abc import Mapping
 
 from ringrift import builtin
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.views import TrendView
 
 

@@ -18,11 +18,11 @@ from ringrift.node.pipeline.cluster.tracks import (
 )
 from ringrift.node.pipeline.models.growth import find_trial
 from ringrift.node.pipeline.models.titles import find_holder, find_reference, is_replaced_by_import
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION
 from ringrift.node.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import find_preset

@@ -20,11 +20,11 @@ from ringrift.node.pipeline.cluster.tracks import (
     iter_track,
 )
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import MAX_MODELS, Model, is_trusted
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TRAINING_PRIORITY, TransferWork, training_track
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.presets import LOOKAHEAD_PRESETS, TRUNKS
 
 NAME = "seeding"

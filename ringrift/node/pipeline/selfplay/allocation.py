@@ -33,9 +33,9 @@ from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     needs_more_samples,
 )
-from ringrift.node.runtime.settings import PipelineSettings, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
+from ringrift.settings.schema import PipelineSettings, get_config_factor
 from ringrift.stats.feedback.shares import AllocationInputs, factors, selfplay_shares
 from ringrift.wire.views import ArchitectureView, FeedbackView, ModelsView, RatingView, ShareView
 

@@ -14,7 +14,6 @@ from ringrift.node.pipeline.selfplay.containment import compute_queue_allowances
 from ringrift.node.pipeline.selfplay.fair_share import FairShareScheduler
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training.training_jobs import needs_warm_start
-from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -23,6 +22,7 @@ from ringrift.node.state.work import (
     SelfplayOptions,
     SelfplayWork,
 )
+from ringrift.settings.schema import MAX_TEMPERATURE, PipelineSettings
 
 QUEUE_RESERVE = 100
 """Queue capacity reserved for other kinds of work."""

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.tracks import iter_track
 from ringrift.node.pipeline.models.parents import find_origin
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TrainingWork
+from ringrift.settings.schema import PipelineSettings
 
 MIN_GAMES: Final = 300
 """The games that a seed's first job waits for. All samples of a game share one outcome."""

@@ -17,7 +17,6 @@ from itertools import islice, takewhile
 from msgspec import UNSET
 
 from ringrift.node.pipeline.training.training_jobs import compute_training_window
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import (
     MAX_SHARDS_PER_COMMAND,
     Command,
@@ -31,6 +30,7 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
+from ringrift.settings.schema import PipelineSettings
 
 RESERVE = 1.25
 """Multiple of the training window that is kept, in case shards inside it are lost."""

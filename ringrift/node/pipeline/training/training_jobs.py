@@ -50,7 +50,6 @@ from ringrift.node.pipeline.training.fine_tuning import (
 )
 from ringrift.node.pipeline.training.track_weights import compute_track_weight
 from ringrift.node.pipeline.training.trainers import choose_trainer
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model
 from ringrift.node.state.shards import Shard
@@ -63,6 +62,7 @@ from ringrift.node.state.work import (
     TrainingWork,
     training_track,
 )
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.schedule import (
     WARM_START_SAMPLES,
     training_threshold,

@@ -9,7 +9,6 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.log import Log, Proposer
 from ringrift.node.sim.pipeline.plan import Plan
@@ -21,6 +20,7 @@ from ringrift.node.state.members import Abilities, Boot, Member
 from ringrift.node.state.results import Refused, Result
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
+from ringrift.settings.schema import Settings
 from ringrift.wire.peer import SoftState
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.work_kinds import Kind

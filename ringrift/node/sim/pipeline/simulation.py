@@ -3,7 +3,6 @@
 import random
 from typing import Final
 
-from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -21,6 +20,7 @@ from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.simulation import SeedResult, build_seed_result
 from ringrift.node.sim.trace import Detail, Trace
 from ringrift.node.state.formats import NEWEST
+from ringrift.settings.schema import PromotionSettings, Settings
 
 STEPS_PER_INSPECTION: Final = 30
 LEADER_DOWNTIME_S: Final = 60.0

@@ -8,8 +8,8 @@ import pytest
 from ringrift.base.format import format_duration
 from ringrift.node.health.detectors.wrong_answers import detect
 from ringrift.node.pipeline.training.retirement import retire
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import FailCheck
+from ringrift.settings.schema import PipelineSettings
 from tests.support.node.health.observations import cluster, observed
 
 KEPT_H = 14 * 24

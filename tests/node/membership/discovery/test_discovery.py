@@ -28,7 +28,7 @@ from ringrift.node.membership.mdns import (
     select_multicast_interfaces,
 )
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, check_loop_health
-from ringrift.node.runtime.settings import DiscoverySettings
+from ringrift.settings.schema import DiscoverySettings
 from tests.support.blocking import run_after_checkpoint
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.paths import ROOT

@@ -12,7 +12,7 @@ from ringrift.node.membership.addresses import (
     rank_addresses,
 )
 from ringrift.node.net.peers import NodeAddress
-from ringrift.node.runtime.settings import PeersSettings
+from ringrift.settings.schema import PeersSettings
 
 
 def test_addresses_are_ranked_and_filtered() -> None:

@@ -12,8 +12,8 @@ from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     compute_training_window,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.base.model_export import inspect_model_file
 from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard
 

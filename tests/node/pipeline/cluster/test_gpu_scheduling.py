@@ -19,13 +19,13 @@ from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, cou
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.titles import GPU_MODEL_BYTES
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import choose_kinds
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from tests.support.node.health.observations import observed
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.state.cluster import (

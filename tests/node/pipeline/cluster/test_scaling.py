@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.scaling import scale_settings
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import RegisterShard
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import ShardQuality
 from tests.support.node.state.cluster import CONFIG, Ledger, shard
 

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.cluster.scaling import scale_settings
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.training.annealing import count_plateaus
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import ShardQuality
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import CONFIG

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.pipeline.cluster.scaling import scale_settings
 from ringrift.node.pipeline.models.parents import check_regression
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.worker.admission import choose_kinds
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import ShardQuality
 from tests.support.node.pipeline.evaluation import plan_matches
 from tests.support.node.pipeline.tracks import Cluster

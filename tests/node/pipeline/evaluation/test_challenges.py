@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from benchmarks.experiments.promotion import simulate_run
 from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EqualTime
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from tests.support.node.pipeline.evaluation import (
     decide_promotions,
     plan_matches,

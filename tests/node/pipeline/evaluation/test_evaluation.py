@@ -8,12 +8,12 @@ from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import measure_core_time
 from ringrift.node.pipeline.models.ratings import collect_matches
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected

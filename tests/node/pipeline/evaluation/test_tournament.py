@@ -17,13 +17,13 @@ from ringrift.node.api.references import read_builtin_model
 from ringrift.node.pipeline.evaluation import tournament
 from ringrift.node.pipeline.evaluation.budget import RATING_FRACTION, measure_core_time
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, Refused
 from ringrift.node.state.work import Needs
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.train.base.context import JobContext

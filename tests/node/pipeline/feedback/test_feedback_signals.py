@@ -13,9 +13,9 @@ from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.health.detectors.learning import detect
 from ringrift.node.health.scan import Scan
 from ringrift.node.net.access import RequestError
-from ringrift.node.runtime.settings import Opponent
 from ringrift.node.state.commands import Reject
 from ringrift.node.state.models import Verdict
+from ringrift.settings.schema import Opponent
 from ringrift.stats.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
 from ringrift.stats.feedback.regression import Severity, grade_regression
 from ringrift.wire.views import ProblemView

@@ -14,11 +14,11 @@ from ringrift.node.pipeline.selfplay.allocation import REFRESH_INTERVAL_MS, Shar
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import training_jobs
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import ShardKept
 from ringrift.node.state.work import SelfplayWork, TrainingWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import FeedbackView, RatingView

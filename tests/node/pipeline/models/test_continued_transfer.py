@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.pipeline.models.seeding import build_transfer_item, schedule_transfers
 from ringrift.node.pipeline.training import retirement
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.seeding import SeedLedger

@@ -8,11 +8,11 @@ from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.matches import build_evaluation_item
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.node.pipeline.models.ratings import collect_matches
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CPU_CHAMPIONS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EqualTime, EvaluationWork
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.wire.actions import SetChampion
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations

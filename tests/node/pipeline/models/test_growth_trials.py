@@ -9,12 +9,12 @@ from ringrift.node.pipeline.cluster.tracks import iter_track
 from ringrift.node.pipeline.feedback.feedback_loops import _measure_growth
 from ringrift.node.pipeline.models import growth
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import GROWTH_TRIALS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EqualTime
 from ringrift.present.feedback import describe_signal
+from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 from ringrift.wire.presets import SERVING_COSTS, find_preset
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.pipeline.tracks import Cluster

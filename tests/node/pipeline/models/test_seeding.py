@@ -13,11 +13,11 @@ from ringrift.node.pipeline.training.training_jobs import (
     compute_training_window,
     plan_training_job,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import TransferOutcome
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.state.cluster import (

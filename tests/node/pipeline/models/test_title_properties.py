@@ -14,9 +14,9 @@ from ringrift.node.pipeline.cluster.tracks import architectures_differ, can_serv
 from ringrift.node.pipeline.models import growth
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
+from ringrift.settings.schema import PromotionSettings, Settings
 from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S
 from ringrift.wire.actions import SetChampion
 from ringrift.wire.events import CandidateReopened

@@ -11,9 +11,9 @@ from ringrift.engine.config import Config
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay.allocation import HOUR_MS, ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, build_selfplay_item
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.feedback.shares import MAX_SCORE, MIN_SHARE, AllocationInputs, score
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.views import RatingView, ShareView

@@ -5,9 +5,9 @@ import pytest
 from ringrift.node.pipeline.cluster.scaling import scale_settings
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, build_selfplay_item
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import DEEP_SELFPLAY
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import ShardQuality
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import CONFIG

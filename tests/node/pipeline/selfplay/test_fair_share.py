@@ -9,9 +9,9 @@ from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.fair_share import TARGET_ITEM_S, FairShareScheduler
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.selfplay.usage import HOUR_MS
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings
 from tests.support.node.state.cluster import Ledger
 
 # With transfers, the other configurations would wait for the first champion.

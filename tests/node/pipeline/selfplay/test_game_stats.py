@@ -10,10 +10,10 @@ from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache, summarize_recent_games
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import ShardKept
 from ringrift.present.game_stats import format_game_stats
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.job import GameStats, ShardQuality
 from tests.support.node.api.views import make_observation, make_status
 from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard

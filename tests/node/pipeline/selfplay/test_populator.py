@@ -8,12 +8,12 @@ import pytest
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state import work
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_LIVE_ITEMS, SelfplayWork
+from ringrift.settings.schema import PipelineSettings
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 # With transfers, the other configurations would wait for the first champion.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.settings.schema import PipelineSettings
 from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.pipeline.seeding import SeedLedger
 

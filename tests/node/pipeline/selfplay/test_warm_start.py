@@ -10,11 +10,11 @@ from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     needs_more_samples,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.present import text
+from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.stats.schedule import WARM_START_SAMPLES
 from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, shard, training

@@ -13,10 +13,10 @@ from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     schedule_training,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.train.data.archive.batches import MAX_SHARD_GAMES
 from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX
 from tests.support.node.state.cluster import (

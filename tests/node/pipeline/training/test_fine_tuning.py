@@ -16,8 +16,8 @@ from ringrift.node.pipeline.training.training_jobs import (
     plan_training_job,
     schedule_training,
 )
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.seeding import SeedLedger
 from tests.support.node.state.cluster import CONFIG, shard

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.node.pipeline.training.retirement import retire
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import RATING_OPPONENTS
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX
 from ringrift.wire.peer import SoftState
 from tests.support.node.state.cluster import (

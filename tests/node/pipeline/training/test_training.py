@@ -7,12 +7,12 @@ from msgspec import UNSET
 from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES
 from ringrift.node.pipeline.training import training_jobs as controller
 from ringrift.node.pipeline.training.fine_tuning import MIN_GAMES
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.reports import MAX_SHARD_DECISIONS
 from ringrift.node.state.results import Done, Queued
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.state.cluster import (
     CONFIG,

@@ -5,7 +5,7 @@ import trio
 from ringrift.base.clock import SystemClock
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.schema import Settings
 from tests.support.node.state.cluster import Ledger, sha
 
 PROFILE = Settings(profile="test")

@@ -21,14 +21,14 @@ from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import fetch_without_peers
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import BackupSettings
 from ringrift.wire.backup import BackupRequest
 from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import (

@@ -8,12 +8,12 @@ from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.results import Done, Result
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry

@@ -12,7 +12,7 @@ from ringrift.node.membership.addresses import AddressBook
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.mdns import Announcement
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.settings import DiscoverySettings
+from ringrift.settings.schema import DiscoverySettings
 
 
 async def main(node: str, cluster_id: str, listen: str, port: str) -> None:

@@ -38,11 +38,11 @@ from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach, Role
+from ringrift.settings.directory import NodePaths
+from ringrift.settings.schema import Settings
 from ringrift.wire import certificates
 from ringrift.wire.views import EventView, MetricValue
 from tests.support.node.api.views import FakeViewCache

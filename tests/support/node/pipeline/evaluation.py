@@ -9,10 +9,10 @@ from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Can
 from ringrift.node.pipeline.evaluation.challenges import find_challenge
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 
 
 def schedule_evaluations(

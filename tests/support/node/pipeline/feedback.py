@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from ringrift.node.controllers import ControlContext, build_controllers, create_lease_table
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
-from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, ShardKept
+from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.views import FeedbackView, ModelsView
 from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, sha, shard, training

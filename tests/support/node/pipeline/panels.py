@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from ringrift.consensus import SigningKey, TaskResult, vote_on_promotion
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, require
 from ringrift.node.state.results import Refused
+from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.hashgraph import Event
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, match

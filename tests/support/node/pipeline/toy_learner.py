@@ -41,7 +41,6 @@ from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed
@@ -55,6 +54,7 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingWork,
 )
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import ModelsView

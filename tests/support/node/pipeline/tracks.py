@@ -5,11 +5,11 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training.training_jobs import schedule_training
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import GPU_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import EvaluationWork
+from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS, PARAMETERS, TRUNKS, find_preset
 from tests.support.node.state.cluster import (
     CONFIG,

@@ -4,7 +4,6 @@ import random
 
 from msgspec.structs import replace
 
-from ringrift.node.runtime.settings import PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.members import Abilities, Boot, Reach, Role
@@ -23,6 +22,7 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
+from ringrift.settings.schema import PromotionSettings
 from ringrift.wire.raft import Entry
 from tests.support.node.pipeline.evaluation import decide_promotions, list_remaining_opponents
 

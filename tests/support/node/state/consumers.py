@@ -11,9 +11,9 @@ from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
-from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
+from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.views import ModelsView
 from tests.support.node.api.views import PROCESS, build_status_view, make_observation
 from tests.support.node.state.cluster import CLUSTER_ID, Ledger

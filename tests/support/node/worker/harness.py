@@ -15,7 +15,6 @@ from ringrift.node.raft.replica import CommitResult
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
     AddWork,
@@ -39,6 +38,7 @@ from ringrift.node.worker.workspace import (
     Workspace,
     fetch_without_peers,
 )
+from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter

@@ -5,10 +5,10 @@ from collections.abc import Set as AbstractSet
 
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.data.placement import RetentionPolicy, StoredFile, select_for_deletion
-from ringrift.node.runtime.settings import NodeSettings
 from ringrift.node.sim.pipeline.hardware.costs import GAME_COSTS
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.worker.sample_cache import CachedSamples, SampleCaches
+from ringrift.settings.schema import NodeSettings
 
 INSTALLATION_BYTES = 10 * 10**9
 """The operating system, and ringrift with a CUDA build of PyTorch."""

@@ -5,7 +5,6 @@ import random
 from typing import Final
 
 from ringrift.node.pipeline.training.retirement import batch_hashes
-from ringrift.node.runtime.profile import load_settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -32,6 +31,7 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Applied, Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.worker.sample_cache import list_training_configs
+from ringrift.settings.profile import load_settings
 from ringrift.wire.presets import PARAMETERS, TRUNKS
 
 STEP_S: Final = 10.0

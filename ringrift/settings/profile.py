@@ -21,7 +21,7 @@ from ringrift.base.paths import absolute_path, expand_home, resolve_field, resol
 from ringrift.base.text import normalize_input, normalize_keyword, read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.engine.config import CONFIGS
-from ringrift.node.runtime.settings import (
+from ringrift.settings.schema import (
     SECTIONS,
     InvalidValueError,
     Section,
@@ -29,7 +29,7 @@ from ringrift.node.runtime.settings import (
     SettingsError,
     validate_settings,
 )
-from ringrift.node.runtime.variables import find_setting_variables
+from ringrift.settings.variables import find_setting_variables
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
 from ringrift.wire.setting_names import display_field, stored_field
@@ -41,7 +41,7 @@ EXTENDS = "extends"
 
 def profile_directories() -> tuple[Path, ...]:
     """Return the locations of the built-in profiles in a wheel and in a source checkout."""
-    package = Path(__file__).resolve().parents[2]
+    package = Path(__file__).resolve().parents[1]
     return (package / "profiles", package.parent / "profiles")
 
 

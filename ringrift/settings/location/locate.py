@@ -7,22 +7,22 @@ from enum import Enum, auto
 from pathlib import Path
 
 from ringrift.base.paths import list_data_roots
-from ringrift.location.accounts import build_sudo_error, find_sudo_account, require_owner
-from ringrift.location.contents import (
+from ringrift.settings.location.accounts import build_sudo_error, find_sudo_account, require_owner
+from ringrift.settings.location.contents import (
     has_unfinished_setup,
     holds_node,
     holds_user_credentials,
     is_member,
     is_unserved,
 )
-from ringrift.location.paths import (
+from ringrift.settings.location.paths import (
     DEFAULT_PROFILE,
     NodePaths,
     PathError,
     resolve_data_directory,
     resolve_directory,
 )
-from ringrift.location.roots import RUNS, list_default_directories, list_roots
+from ringrift.settings.location.roots import RUNS, list_default_directories, list_roots
 
 
 class Need(Enum):

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.settings.directory import NodePaths
 
 MIN_FREE_INODES: Final = 256
 """With fewer, a disk counts as full. The rest is for running jobs and the Raft log."""

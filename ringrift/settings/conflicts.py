@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from ringrift.engine.config import Config
-from ringrift.node.runtime.settings import PipelineSettings, Settings, WorkerSettings
+from ringrift.settings.schema import PipelineSettings, Settings, WorkerSettings
 from ringrift.wire.setting_names import display_name
 
 MIN_TRAINING_SAMPLES = 2

@@ -2,9 +2,9 @@
 
 import pytest
 
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError
-from ringrift.node.runtime.variables import list_variable_warnings
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError
+from ringrift.settings.variables import list_variable_warnings
 
 
 @pytest.mark.parametrize("suffix", ["", "_NODE", "_PEERS", "_PEER", "_HTTP", "_HTTP_SENTINEL"])

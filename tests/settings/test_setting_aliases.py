@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from ringrift.client import RefusedError
-from ringrift.node.runtime.profile import load_settings, read_setting_origins
-from ringrift.node.runtime.settings import SECTIONS, SettingsError
-from ringrift.node.runtime.settings_page import render_settings_page
-from ringrift.node.runtime.variables import list_variable_warnings, variable_name
+from ringrift.settings.profile import load_settings, read_setting_origins
+from ringrift.settings.schema import SECTIONS, SettingsError
+from ringrift.settings.variables import list_variable_warnings, variable_name
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import DISPLAY_NAMES
 from tests.support.cli import ringrift
 from tests.support.node.process import NodeProcess
+from tools.docgen.settings import render_settings_page
 
 OLD, NEW = "pipeline.card_batch_size", "pipeline.gpu_batch_size"
 VALUES = {

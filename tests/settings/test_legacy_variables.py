@@ -1,8 +1,8 @@
 """The previous system's variables are ignored with a warning that names the replacement."""
 
-from ringrift.node.runtime.legacy_variables import REPLACEMENTS, find_replacement
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.variables import (
+from ringrift.settings.legacy_variables import REPLACEMENTS, find_replacement
+from ringrift.settings.profile import load_settings
+from ringrift.settings.variables import (
     ENV_PREFIX,
     INTERNAL,
     PUBLIC,

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime import hardware
-from ringrift.node.runtime.directory import (
+from ringrift.settings import hardware
+from ringrift.settings.directory import (
     Identity,
     NodePaths,
     save_profile_name,
     write_identity,
 )
-from ringrift.node.runtime.hardware import choose_default_profile, detect_gpus
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.profile_selection import (
+from ringrift.settings.hardware import choose_default_profile, detect_gpus
+from ringrift.settings.profile import load_settings
+from ringrift.settings.profile_selection import (
     GB,
     GPU_PROFILES,
     GpuInfo,

@@ -9,12 +9,12 @@ import pytest
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.shared import scale_search_budget
-from ringrift.node.runtime.profile import load_settings, sanitize_name
-from ringrift.node.runtime.settings import SECTIONS, SettingsError
-from ringrift.node.runtime.settings_page import render_settings_page
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.work import Kind
+from ringrift.settings.profile import load_settings, sanitize_name
+from ringrift.settings.schema import SECTIONS, SettingsError
 from tests.support.paths import ROOT
+from tools.docgen.settings import render_settings_page
 
 
 def write_profile(tmp_path: Path, text: str) -> Path:

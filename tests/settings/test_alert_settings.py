@@ -2,8 +2,8 @@
 
 import pytest
 
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import SettingsError, redact_settings
+from ringrift.settings.profile import load_settings
+from ringrift.settings.schema import SettingsError, redact_settings
 
 VARIABLE = "RINGRIFT_ALERTS_WEBHOOK_URL"
 

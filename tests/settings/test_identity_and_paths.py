@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.location.paths import resolve_data_directory
-from ringrift.node.runtime.directory import (
+from ringrift.settings.directory import (
     NodePaths,
     PathError,
     lock_data_directory,
     start_next_boot,
 )
+from ringrift.settings.location.paths import resolve_data_directory
 
 
 def fake_hex(count: int) -> str:

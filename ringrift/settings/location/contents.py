@@ -6,7 +6,7 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
-from ringrift.location.paths import NodePaths
+from ringrift.settings.location.paths import NodePaths
 
 
 def holds_user_credentials(paths: NodePaths) -> bool:

@@ -18,11 +18,11 @@ from ringrift.base.lock import DirectoryLock, LockError
 from ringrift.base.privacy import make_private
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
-from ringrift.location.accounts import require_owner
-from ringrift.location.paths import NodePaths, PathError
-from ringrift.location.roots import remember_root
-from ringrift.node.runtime.profile import absolute_profile
-from ringrift.node.runtime.settings import Settings
+from ringrift.settings.location.accounts import require_owner
+from ringrift.settings.location.paths import NodePaths, PathError
+from ringrift.settings.location.roots import remember_root
+from ringrift.settings.profile import absolute_profile
+from ringrift.settings.schema import Settings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
 

@@ -11,9 +11,9 @@ import psutil
 
 from ringrift.base.limits import PSUTIL_ERRORS, detect_usable_cores, detect_usable_memory
 from ringrift.base.subprocesses import RunError, run_command
-from ringrift.node.runtime.directory import NodePaths, read_profile_name
-from ringrift.node.runtime.disk_space import get_free_disk_bytes
-from ringrift.node.runtime.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
+from ringrift.settings.directory import NodePaths, read_profile_name
+from ringrift.settings.disk_space import get_free_disk_bytes
+from ringrift.settings.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
 
 NVIDIA_SMI_TIMEOUT_S = 20.0
 

@@ -4,9 +4,9 @@ import re
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
-from ringrift.node.runtime.listen import is_listen_address
-from ringrift.node.runtime.settings.factors import parse_factor
-from ringrift.node.runtime.settings.schema import (
+from ringrift.settings.listen import is_listen_address
+from ringrift.settings.schema.factors import parse_factor
+from ringrift.settings.schema.sections import (
     AlertsSettings,
     HttpSettings,
     PeersSettings,

@@ -1,8 +1,8 @@
-"""Node settings: their schema, validation and documentation. To add one, edit `schema.py`."""
+"""Node settings: their schema, validation and documentation. To add one, edit `sections.py`."""
 
-from ringrift.node.runtime.settings.factors import FACTOR_RANGE, get_config_factor
-from ringrift.node.runtime.settings.field_docs import FieldDoc, describe_fields
-from ringrift.node.runtime.settings.schema import (
+from ringrift.settings.schema.factors import FACTOR_RANGE, get_config_factor
+from ringrift.settings.schema.field_docs import FieldDoc, describe_fields
+from ringrift.settings.schema.sections import (
     MAX_SIMULATIONS,
     MAX_TEMPERATURE,
     REDACTED,
@@ -30,7 +30,7 @@ from ringrift.node.runtime.settings.schema import (
     WorkerSettings,
     redact_settings,
 )
-from ringrift.node.runtime.settings.validation import validate_settings
+from ringrift.settings.schema.validation import validate_settings
 
 __all__ = [
     "FACTOR_RANGE",

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ringrift.location.paths import NodePaths, PathError
+from ringrift.settings.location.paths import NodePaths, PathError
 
 
 class Account(NamedTuple):

@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from ringrift.engine.compiler.mode import STOCK_NUMBA_VARIABLE, uses_stock_numba
-from ringrift.node.runtime.legacy_variables import find_replacement
-from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.settings.legacy_variables import find_replacement
+from ringrift.settings.schema import SECTIONS, SettingsError
 from ringrift.wire.setting_names import DuplicateSettingError, display_field
 from ringrift.wire.text import printable
 

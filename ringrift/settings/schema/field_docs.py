@@ -7,7 +7,7 @@ from typing import get_type_hints
 import msgspec
 from msgspec import Meta
 
-from ringrift.node.runtime.settings.schema import Section
+from ringrift.settings.schema.sections import Section
 
 _OPERATORS = (("gt", ">"), ("ge", "≥"), ("lt", "<"), ("le", "≤"))
 

@@ -10,7 +10,7 @@ import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
-from ringrift.location.paths import NodePaths, PathError
+from ringrift.settings.location.paths import NodePaths, PathError
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place
 from ringrift.wire.raft import MAX_VOTERS

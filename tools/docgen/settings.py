@@ -1,6 +1,6 @@
 """Generate docs/reference/settings.md from the settings types.
 
-    python -m ringrift.node.runtime.settings_page > docs/reference/settings.md
+    python -m tools.docgen.settings > docs/reference/settings.md
 
 A test checks that the committed page is up to date.
 """
@@ -8,8 +8,8 @@ A test checks that the committed page is up to date.
 import inspect
 import sys
 
-from ringrift.node.runtime.settings import SECTIONS, Section, describe_fields
-from ringrift.node.runtime.variables import variable_name
+from ringrift.settings.schema import SECTIONS, Section, describe_fields
+from ringrift.settings.variables import variable_name
 from ringrift.wire.setting_names import display_field
 
 INTRODUCTION = """# Settings

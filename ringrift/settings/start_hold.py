@@ -8,7 +8,7 @@ import fcntl
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
-from ringrift.location.paths import NodePaths
+from ringrift.settings.location.paths import NodePaths
 
 
 @contextmanager

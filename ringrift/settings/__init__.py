@@ -1,0 +1,1 @@
+"""What every process needs to start: settings, profiles, variables and the data directory."""
