@@ -13,18 +13,15 @@ import trio
 from msgspec.structs import replace
 
 from benchmarks.state_size import fake_hash, make_item, make_shard
-from ringrift.consensus import SigningKey
-from ringrift.node.context import NodeContext
-from ringrift.node.pipeline.evaluation.tournament import build_rating_match
-from ringrift.node.raft.proposer import Proposer
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.members import Abilities, Member, Reach
-from ringrift.node.state.models import Model
-from ringrift.node.state.results import Claimed, Refused, Result
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import (
+from ringrift.cluster.pipeline.evaluation.tournament import build_rating_match
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.members import Abilities, Member, Reach
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.results import Claimed, Refused, Result
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import (
     Claim,
     EvaluationOutcome,
     EvaluationWork,
@@ -33,11 +30,14 @@ from ringrift.node.state.work import (
     Outcome,
     SelfplayOutcome,
 )
+from ringrift.consensus import SigningKey
+from ringrift.node.context import NodeContext
+from ringrift.node.raft.proposer import Proposer
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.work_kinds import WORK_KINDS
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CONFIG, make_boot, match, training_outcome
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import CONFIG, make_boot, match, training_outcome
 
 NODES = tuple(f"gpu-worker-{number:02}-{number:06x}" for number in range(50))
 SLOTS = 256

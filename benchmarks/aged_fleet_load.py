@@ -33,6 +33,8 @@ import trio
 from benchmarks.aged_fleet import NODES, FleetTraffic, add_fleet
 from benchmarks.voter_cluster import LagMonitor
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.state import MAX_STATE_BYTES
 from ringrift.node.__main__ import main as run_node
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.cluster_switch import write_log
@@ -40,8 +42,6 @@ from ringrift.node.lifecycle.sentinel import build_node_environment
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.node import Node
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.state import MAX_STATE_BYTES
 from ringrift.settings.directory import NodePaths
 from ringrift.wire.actions import CreateToken
 from tests.support.node.process import NodeProcess

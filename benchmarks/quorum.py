@@ -58,14 +58,14 @@ from benchmarks.voter_cluster import (
 )
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Abilities, Boot
+from ringrift.cluster.state.results import Claimed, Done
+from ringrift.cluster.state.work import SelfplayWork
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.storage import SnapshotWriter, bootstrap_storage
 from ringrift.node.raft.timing import TIMINGS, Profile
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Abilities, Boot
-from ringrift.node.state.results import Claimed, Done
-from ringrift.node.state.work import SelfplayWork
 
 WRITE = c.SetConfigMode(config="hex8_2p", mode="active", by="n")
 SLOW_SYNC_MS = 5.0

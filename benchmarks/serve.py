@@ -41,10 +41,10 @@ import torch
 from benchmarks.serve_load import Results, play, play_concurrently
 from ringrift import Client, ClientError, Config, Game, builtin, load_model
 from ringrift.builtin import ladder
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import CONFIGS
 from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import MAX_LEVEL
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.wire.actions import SetChampion
 

@@ -17,11 +17,11 @@ import msgspec
 import torch
 
 from ringrift import Model, load_model
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import CONFIGS
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import MoveRequest
 from ringrift.serve.webgame.player import UnplayableError, choose_move
-from ringrift.train.base.boards import is_large_board
 from tests.support.webgame import WebGame, new_game, to_notation
 from tests.support.webgame_freeze import has_safe_move, is_fatal, list_offered
 

@@ -19,9 +19,9 @@ from pathlib import Path
 import numpy as np
 
 from ringrift import load_model
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.player.levels import LEVELS
-from ringrift.train.base.boards import is_large_board
 from tests.support.paths import ROOT
 
 POSITIONS_PER_TURN = 4

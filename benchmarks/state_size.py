@@ -16,17 +16,17 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from ringrift.node.state.audit import MAX_LINES, AuditLine
-from ringrift.node.state.commands import SetConfigMode, encode_command
-from ringrift.node.state.members import MAX_MEMBERS, Abilities, Boot, Member
-from ringrift.node.state.models import MAX_MODELS, Check, ConfigRow, Model, Verdict
-from ringrift.node.state.results import Done
-from ringrift.node.state.sessions import MAX_SESSIONS, WINDOW, CachedResult, Session
-from ringrift.node.state.shards import MAX_SHARDS, Shard, ShardFacts, Totals
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
-from ringrift.node.state.tokens import MAX_TOKENS, Token
-from ringrift.node.state.work import (
+from ringrift.cluster.state.audit import MAX_LINES, AuditLine
+from ringrift.cluster.state.commands import SetConfigMode, encode_command
+from ringrift.cluster.state.members import MAX_MEMBERS, Abilities, Boot, Member
+from ringrift.cluster.state.models import MAX_MODELS, Check, ConfigRow, Model, Verdict
+from ringrift.cluster.state.results import Done
+from ringrift.cluster.state.sessions import MAX_SESSIONS, WINDOW, CachedResult, Session
+from ringrift.cluster.state.shards import MAX_SHARDS, Shard, ShardFacts, Totals
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import MAX_STATE_BYTES, ClusterState
+from ringrift.cluster.state.tokens import MAX_TOKENS, Token
+from ringrift.cluster.state.work import (
     MAX_ITEMS_V15,
     MAX_LIVE_ITEMS_V15,
     Claim,

@@ -16,10 +16,10 @@ import numpy as np
 import torch
 
 from ringrift import Game, Model, load_model
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, tables_for
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import derive_openings
 from ringrift.train.lookahead.features import compute_features, new_lookahead_scratch

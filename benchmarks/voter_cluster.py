@@ -33,18 +33,18 @@ from starlette.applications import Starlette
 
 from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.cluster.state import commands as c
 from ringrift.node.net import credentials
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.mesh import ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
 from ringrift.node.net.tls import PeerPort, TlsDialer
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.raft.voter import Voter
-from ringrift.node.state import commands as c
 from ringrift.wire import certificates
 from ringrift.wire import peer as p
 

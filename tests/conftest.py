@@ -23,8 +23,8 @@ import pytest
 import structlog
 
 from ringrift.base.limits import detect_usable_cores
-from ringrift.node.state import parameters
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state import parameters
+from ringrift.cluster.state.formats import NEWEST
 from tests.support.format_guard import FormatGuard
 from tests.support.power_loss import PowerLoss, track_power_loss
 from tests.support.replacing import ConstantPatcher, ObjectPatcher
@@ -64,6 +64,7 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
         "base",
         "capacity",
         "client",
+        "cluster",
         "connection",
         "deploy",
         "learn",

@@ -20,14 +20,14 @@ import random
 from collections.abc import Callable
 from statistics import fmean
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.work import EvaluationWork
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.fixed_length import run_test
 from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.scores import Histogram, build_histogram, sum_histograms
-from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from tests.support.node.state.cluster import Ledger, match
+from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.cluster.state.cluster import Ledger, match
 
 MODELS = 80
 GAIN_ELO = 46.0

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import InflatingWorker
@@ -28,8 +30,6 @@ from ringrift.node.sim.pipeline.plan import CONFIG, VOTERS, generate_plan
 from ringrift.node.sim.pipeline.worker import Worker
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
 from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
 
 CHAMPION_ELO = HEURISTIC_ELO + 400

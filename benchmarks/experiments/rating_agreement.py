@@ -22,9 +22,9 @@ import torch
 from benchmarks.experiments.ratings import Run, Scenario
 from benchmarks.experiments.saved_jobs import load_or_compute
 from ringrift.base.config_names import count_players
+from ringrift.cluster.pipeline.evaluation.matches import choose_match_simulations
+from ringrift.cluster.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.pipeline.evaluation.matches import choose_match_simulations
-from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.registry import ModelRegistry, ModelUnavailableError

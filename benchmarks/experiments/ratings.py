@@ -24,26 +24,26 @@ from dataclasses import dataclass, replace
 from itertools import product
 from typing import NamedTuple
 
-from ringrift.node.pipeline.cluster.expiry import evict_finished_work
-from ringrift.node.pipeline.evaluation import tournament
-from ringrift.node.pipeline.models.ratings import (
+from ringrift.cluster.pipeline.cluster.expiry import evict_finished_work
+from ringrift.cluster.pipeline.evaluation import tournament
+from ringrift.cluster.pipeline.models.ratings import (
     ANCHOR,
     ANCHOR_ELO,
     build_models_view,
     collect_matches,
     snapshot_registry,
 )
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST, RESULT_CODES
-from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST, RESULT_CODES
+from ringrift.cluster.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.ladder import load_ladder
 from ringrift.stats.promotion import RANDOM
 from ringrift.stats.rating import Match, Rating, fit_ratings
 from ringrift.stats.scores import NORMAL_95, Histogram
 from ringrift.wire.views import ModelsView, RatingView
-from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from tests.support.node.state.cluster import SELFPLAY, Ledger
+from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.cluster.state.cluster import SELFPLAY, Ledger
 
 PROMOTIONS = 30
 GAME_S = 1.0

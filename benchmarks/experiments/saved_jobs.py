@@ -11,17 +11,17 @@ from msgspec.structs import replace
 
 from ringrift import builtin
 from ringrift.base.writing import atomic_write
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import NEWEST, encode
+from ringrift.cluster.state.members import Abilities, Boot, Reach
+from ringrift.cluster.state.results import Claimed, Refused, Result
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item, Outcome
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
-from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.state import commands as c
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import NEWEST, encode
-from ringrift.node.state.members import Abilities, Boot, Reach
-from ringrift.node.state.results import Claimed, Refused, Result
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Outcome
 from ringrift.node.worker.kinds import get_handler
 from ringrift.node.worker.kinds.base import BuildContext, ResultContext
 from ringrift.settings.schema import PipelineSettings

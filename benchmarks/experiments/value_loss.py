@@ -18,12 +18,12 @@ from numpy.typing import NDArray
 
 from benchmarks.experiments.saved_jobs import play_builtin_games
 from ringrift import builtin, load_weights, read_shard
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, tables_for
 from ringrift.player.search import WinEvaluator
 from ringrift.stats.scores import NORMAL_95
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.data.dataset import Dataset, build_dataset, concatenate_datasets
 

@@ -62,7 +62,7 @@ def import_profile(
     profile: Profile, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
     """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
-    from ringrift.node.pipeline.shared import list_shared_values
+    from ringrift.cluster.pipeline.shared import list_shared_values
     from ringrift.settings.profile import load_settings, read_setting_origins
 
     origins = read_setting_origins(profile)
@@ -157,7 +157,7 @@ def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> N
 
 def _parse_assignment(assignment: str) -> tuple[str, str]:
     """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
-    from ringrift.node.pipeline.shared import list_shared_values
+    from ringrift.cluster.pipeline.shared import list_shared_values
     from ringrift.settings.profile import parse_setting_value
     from ringrift.settings.schema import InvalidValueError, Settings
 

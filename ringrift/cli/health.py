@@ -16,8 +16,8 @@ from ringrift.cli.shared.options import AsJson, NodeName, flag
 from ringrift.cli.shared.output import print_json
 from ringrift.cli.shared.submit import resolve_node_id, select_node, submit_all
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
+from ringrift.cluster.circuits import scoped_circuit_name
 from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
-from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.present import text
 from ringrift.present.nodes import build_display_names
 from ringrift.present.problems import (

@@ -44,7 +44,7 @@ def format_help() -> str:
 def format_version() -> str:
     """Return the output of `ringrift --version`. Its first word is a PEP 440 version."""
     from ringrift.build import build_id
-    from ringrift.node.state.formats import NEWEST
+    from ringrift.cluster.state.formats import NEWEST
 
     return f"{build_id()} (state formats 1-{NEWEST})"
 

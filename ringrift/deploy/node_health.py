@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.deploy.host import HostState
-from ringrift.train.base.boards import is_large_board
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.wire.problems.kinds import MISMATCH_ACCEPTED
 from ringrift.wire.views import LoopView, NodeView, StatusView, WorkView
 from ringrift.wire.work_kinds import WORK_KINDS

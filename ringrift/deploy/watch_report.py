@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
+from ringrift.cluster.state.features import Features
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.host import HostError, find_cluster_status
-from ringrift.node.state.features import Features
 from ringrift.wire.actions import MAX_RECORD_CHARS, RecordAction
 from ringrift.wire.fleet import MAX_FINDINGS, MAX_TTL_S, FleetReport, WatchProblem, WatchReport
 from ringrift.wire.reports import sanitize_text, shorten

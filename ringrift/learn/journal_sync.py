@@ -4,6 +4,10 @@ The Raft log is the source of truth, and the journal is a view of it for users a
 crash-safe, so comparing them at any time finds the events that the journal lacks.
 """
 
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.shards import Shard
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork, Item, TrainingWork
 from ringrift.learn.events import (
     Event,
     MatchFailed,
@@ -16,10 +20,6 @@ from ringrift.learn.events import (
     TrainingStarted,
 )
 from ringrift.learn.progress import Progress
-from ringrift.node.state.models import Model
-from ringrift.node.state.shards import Shard
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Item, TrainingWork
 from ringrift.node.worker.kinds.selfplay import UNTRAINED
 
 

@@ -12,6 +12,12 @@ from math import ceil
 from pathlib import Path
 
 from ringrift.base.writing import create_directory
+from ringrift.cluster.state.commands import truncate_reason
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.models import Check, ConfigRow, Model, Verdict
+from ringrift.cluster.state.shards import Shard, ShardFacts
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.learn.events import (
     Event,
     PromotionDecided,
@@ -24,12 +30,6 @@ from ringrift.learn.progress import Pairing, Progress, is_model
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
-from ringrift.node.state.commands import truncate_reason
-from ringrift.node.state.members import Member
-from ringrift.node.state.models import Check, ConfigRow, Model, Verdict
-from ringrift.node.state.shards import Shard, ShardFacts
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.worker.kinds.selfplay import UNTRAINED
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.settings.directory import Identity, NodePaths, lock_data_directory, read_identity

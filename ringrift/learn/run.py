@@ -19,6 +19,14 @@ import psutil
 from msgspec import UNSET
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.state.work import (
+    EvaluationWork,
+    Item,
+    SelfplayWork,
+    TrainingWork,
+    TransferWork,
+)
 from ringrift.learn.events import (
     CpuTimeUsed,
     Event,
@@ -38,10 +46,8 @@ from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap, random_
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
-from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
 from ringrift.settings.directory import NodePaths
 from ringrift.train.base.artifacts import write_file
 from ringrift.wire.job import (

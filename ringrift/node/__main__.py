@@ -16,6 +16,7 @@ from ringrift.base.clock import EventLoopClock, MonotonicClock, SystemClock
 from ringrift.base.disk import DiskFullError
 from ringrift.base.privacy import private_by_default
 from ringrift.base.writing import is_disk_full
+from ringrift.cluster.state.commands import CommandError
 from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
 from ringrift.node.lifecycle.exit_request import ExitRequest
@@ -33,7 +34,6 @@ from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.startup_errors import is_temporary
-from ringrift.node.state.commands import CommandError
 from ringrift.settings.start_hold import wait_for_release
 from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.problems import kinds

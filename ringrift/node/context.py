@@ -6,6 +6,8 @@ import secrets
 from dataclasses import dataclass, field, fields
 
 from ringrift.base.clock import AwakeClock, ThreadRunner
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.controllers import create_lease_table
 from ringrift.node.data.history import Recorder
 from ringrift.node.health.host import HostMonitor
@@ -19,7 +21,6 @@ from ringrift.node.membership.timing import derive_gossip_timing
 from ringrift.node.net.access import ApiRoute
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient
 from ringrift.node.net.queries import NodeQueries
-from ringrift.node.pipeline.cluster.expiry import LeaseTable
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
@@ -27,7 +28,6 @@ from ringrift.node.runtime.activity import Activity
 from ringrift.node.runtime.loops import RestartPolicy, Supervisor
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.service import Service
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.attempt import Propose
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.wire.events import AnyEvent, LoopFailed

@@ -9,23 +9,23 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from ringrift.cluster.pipeline import shared
+from ringrift.cluster.pipeline.cluster import departures, expiry
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
+from ringrift.cluster.pipeline.evaluation import panels, tournament
+from ringrift.cluster.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
+from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
+from ringrift.cluster.pipeline.models import cpu_champions, seeding
+from ringrift.cluster.pipeline.selfplay.allocation import Shares
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.pipeline.shared import effective_section
+from ringrift.cluster.pipeline.training.retirement import compact_models, retire
+from ringrift.cluster.pipeline.training.training_jobs import schedule_training
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.placement import ReplicaPlacement
-from ringrift.node.pipeline import shared
-from ringrift.node.pipeline.cluster import departures, expiry
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.evaluation import panels, tournament
-from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
-from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.models import cpu_champions, seeding
-from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.pipeline.training.retirement import compact_models, retire
-from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.raft import autopilot
-from ringrift.node.state.commands import Command
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.views import ModelsView
 from ringrift.wire.work_kinds import Kind

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from ringrift.base.bounded import MIB, read_bounded
-from ringrift.node.pipeline.models.ratings import (
+from ringrift.cluster.pipeline.models.ratings import (
     RegistrySnapshot,
     add_age,
     apply_ratings,

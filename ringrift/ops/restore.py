@@ -15,6 +15,7 @@ from typing import NoReturn
 from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.writing import write_private_file
+from ringrift.cluster.state.state import ClusterState
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import load_proxy
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
@@ -37,7 +38,6 @@ from ringrift.node.lifecycle.restore import (
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
 from ringrift.node.lifecycle.root_key import encode_root, record_root_location
-from ringrift.node.state.state import ClusterState
 from ringrift.ops import Reporter
 from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
 from ringrift.ops.enrollment import resolve_node_name

@@ -7,15 +7,15 @@ from msgspec.structs import replace
 
 from ringrift.base.format import join_names
 from ringrift.client import Client, ClientError
-from ringrift.engine.config import CONFIGS
-from ringrift.node.lifecycle.recovery import inspect_log, require_identity
-from ringrift.node.pipeline.shared import (
+from ringrift.cluster.pipeline.shared import (
     CONFIGS_SETTING,
     awaits_initial_configs,
     effective_section,
     with_json_values,
 )
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
+from ringrift.engine.config import CONFIGS
+from ringrift.node.lifecycle.recovery import inspect_log, require_identity
 from ringrift.settings.directory import NodePaths, note_profile_change
 from ringrift.settings.location.contents import is_unserved
 from ringrift.settings.profile import load_settings

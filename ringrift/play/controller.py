@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 
 from ringrift.base.text import normalize_input
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
 from ringrift.play.advisors import Advice, Advisor, Job, Question
@@ -20,7 +21,6 @@ from ringrift.play.selection import ARROW_OFFSETS, Selection
 from ringrift.play.session import NO, NOT_YOUR_TURN, YES, Session
 from ringrift.play.turns import list_recent_turns
 from ringrift.play.viewport import Viewport
-from ringrift.train.base.boards import is_large_board
 from ringrift.tui.draw.lines import Link
 
 TURN_DELAY_S = 0.7

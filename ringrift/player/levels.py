@@ -6,8 +6,8 @@ This module imports no heavy packages.
 from dataclasses import dataclass
 from typing import Final
 
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import EngineError
-from ringrift.train.base.boards import is_large_board
 
 
 @dataclass(frozen=True, slots=True)

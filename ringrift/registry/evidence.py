@@ -6,9 +6,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.models.panel_views import build_verdict_panel_view
-from ringrift.node.pipeline.models.verdict_views import add_verdict
-from ringrift.node.state.evidence_files import decode_evidence_file
+from ringrift.cluster.pipeline.models.panel_views import build_verdict_panel_view
+from ringrift.cluster.pipeline.models.verdict_views import add_verdict
+from ringrift.cluster.state.evidence_files import decode_evidence_file
 from ringrift.registry.errors import ModelUnavailableError
 from ringrift.registry.registry import ModelRegistry
 from ringrift.wire.views import ModelView

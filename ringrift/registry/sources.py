@@ -154,12 +154,12 @@ def read_stopped_node(data: Path) -> StoppedNode:
         ModelUnavailableError: The directory holds no node, or is unreadable or damaged.
     """
     from ringrift.base.clock import SystemClock
+    from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+    from ringrift.cluster.state.formats import FormatError
     from ringrift.node.api.shard_listing import list_shards
     from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log
     from ringrift.node.model_list import load_model_list
-    from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
     from ringrift.node.raft.log import LogCorruptError
-    from ringrift.node.state.formats import FormatError
 
     def reject_shard_query(query: ShardQuery) -> ShardsView:
         raise ModelUnavailableError(

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.train.base.boards import is_large_board
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.train.base.context import JobContext, StopFlag, derive_seed
 from ringrift.train.base.gpus import (
     VISIBLE_DEVICES_VARIABLE,

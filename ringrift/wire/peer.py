@@ -255,7 +255,7 @@ class Propose(_Peer, frozen=True, gc=False, tag="propose"):
 class Proposed(_Peer, frozen=True, gc=False, tag="proposed"):
     """The command was committed and first applied at `index`.
 
-    `result` is a MessagePack-encoded `node.state.results.Result`.
+    `result` is a MessagePack-encoded `cluster.state.results.Result`.
     """
 
     request: Number

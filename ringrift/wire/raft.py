@@ -29,7 +29,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
             never for decisions while applying the entry.
         session: The log index that opened the client session, or 0 without a session.
         seq: The command's sequence number in the session, from 1, or 0 without a session.
-        command: A MessagePack-encoded `ringrift.node.state.commands.Command`.
+        command: A MessagePack-encoded `ringrift.cluster.state.commands.Command`.
         voters: The new voter set, if this entry changes it. It takes effect when the entry is
             appended, without waiting for the commit.
     """

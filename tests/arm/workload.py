@@ -7,12 +7,12 @@ import numpy as np
 import torch
 
 from ringrift.builtin import get_model_path
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import apply_move, new_scratch, write_planes
 from ringrift.engine.state import new_state, tables_for
 from ringrift.engine.verify import verify_file
-from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.check_work import build_worker_jobs
 from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import BatchBuilder

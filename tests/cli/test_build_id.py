@@ -11,7 +11,7 @@ from packaging.version import Version
 
 from ringrift import __version__
 from ringrift.build import build_id, source_commit
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from tests.support.cli import ringrift
 from tests.support.paths import ROOT
 

@@ -21,13 +21,13 @@ from ringrift.cli.imports import import_files
 from ringrift.cli.main import exit_on_error
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import node_socket_path
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.shards import ShardFacts
 from ringrift.engine import trace
 from ringrift.engine.config import Config
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state import commands
-from ringrift.node.state.results import Refused
-from ringrift.node.state.shards import ShardFacts
 from ringrift.ops.imports import games as import_games
 from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
@@ -38,8 +38,8 @@ from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
 from tests.support.cli import ringrift
+from tests.support.cluster.state.cluster import Ledger
 from tests.support.fake_node import FakeNode, fake_node
-from tests.support.node.state.cluster import Ledger
 from tests.support.paths import ROOT
 from tests.support.shards import invert_values
 from tests.support.train.legacy_games import PlayedGame, play_games, write_database, write_jsonl

@@ -14,12 +14,12 @@ import pytest
 import trio
 
 from ringrift.base.errors import UserError
+from ringrift.cluster.state.commands import RaiseFormat
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.deploy.root_key import matches_root
 from ringrift.node.lifecycle import creation_guard, intent
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import credentials, joining
-from ringrift.node.state.commands import RaiseFormat
-from ringrift.node.state.formats import NEWEST
 from ringrift.ops import cluster_setup, leave, local_node, pairing
 from ringrift.ops.join_token import TokenSource
 from ringrift.settings.directory import NodePaths, read_identity, read_profile_name

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.data.backup.snapshots import count_games
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
@@ -20,14 +22,12 @@ from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.root_key import find_root_key
 from ringrift.node.net import credentials
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
 from ringrift.ops.recovery import choose_root_path
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from tests.support.cli import ringrift
+from tests.support.cluster.state.cluster import CONFIG, Ledger, make_boot, sha
 from tests.support.node.data.backup_site import Site, cli, damage
-from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
 
 NEW = NodePaths(Path("new"))
 TARGET = ("--data", "new", "--confirm", "abababab")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
 from ringrift.cli import models
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.wire.actions import ActionReply
 from tests.cli.test_quorum_confirmation import Terminal
 from tests.support import dashboard

@@ -12,14 +12,14 @@ import pytest
 
 from ringrift.cli import sim
 from ringrift.cli.main import exit_on_error
+from ringrift.cluster.state.commands import Promote
+from ringrift.cluster.state.results import Effect, Refused
+from ringrift.cluster.state.state import TRANSITIONS
 from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import CoverageCounts
 from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES
 from ringrift.node.sim.runner import run_seed, run_seeds
-from ringrift.node.state.commands import Promote
-from ringrift.node.state.results import Effect, Refused
-from ringrift.node.state.state import TRANSITIONS
 from tests.support.processes import open_process, read_command_line
 from tests.support.replacing import ObjectPatcher
 from tests.support.waiting import wait_until

@@ -19,8 +19,8 @@ from ringrift.client import (
     Remote,
 )
 from ringrift.client.renewal import ATTEMPT_FILE, renew_if_due
+from ringrift.cluster.state import commands as c
 from ringrift.node.net import credentials as own
-from ringrift.node.state import commands as c
 from ringrift.settings.directory import NodePaths
 from ringrift.wire import certificates
 from ringrift.wire.actions import SetConfigMode

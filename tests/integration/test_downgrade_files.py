@@ -6,17 +6,17 @@ import sys
 import pytest
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state.state import ClusterState
 from ringrift.engine.config import Config
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.state.state import ClusterState
 from ringrift.train.data import shards
 from ringrift.train.network.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import GameStats, ShardQuality
 from tests.integration import test_mixed_versions as mixed
 from tests.node.worker.test_job_recovery import write_test_shard
-from tests.support.node.state.cluster import CLUSTER_ID
+from tests.support.cluster.state.cluster import CLUSTER_ID
 
 directory, old = mixed.directory, mixed.old
 FIXTURE = mixed.ROOT / f"tests/released/format-{mixed.RELEASE_FORMAT}"

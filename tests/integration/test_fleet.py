@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from tests.support.integration.fleet_checks import (
     JOB_TIMEOUT_S,
     NAMES,
@@ -159,7 +159,7 @@ def test_upgrade_under_load_keeps_games_and_writes(
     record_property, servers: Servers, wheel: Path
 ) -> None:
     edit = (f"\nNEWEST = {NEWEST}", f"\nNEWEST = {NEWEST + 1}")
-    newer = modify_wheel(wheel, "newer", {"ringrift/node/state/formats.py": edit})
+    newer = modify_wheel(wheel, "newer", {"ringrift/cluster/state/formats.py": edit})
     leader = find_leader(servers)
     with check_games_are_kept(servers):
         with measure_write_pauses(servers) as pauses:
@@ -208,7 +208,7 @@ def test_branch_is_followed_and_finalize_prevents_a_downgrade(
 
     git("clone", "--quiet", ROOT, ".")
     git("checkout", "--quiet", "-b", "fleet")
-    formats = tmp_path / "ringrift/node/state/formats.py"
+    formats = tmp_path / "ringrift/cluster/state/formats.py"
     formats.write_text(formats.read_text().replace(f"NEWEST = {NEWEST}", f"NEWEST = {NEWEST + 1}"))
     git("commit", "--quiet", "--all", "--message", "Add a state format")
     servers.operator.env["PIP_NO_BUILD_ISOLATION"] = "0"  # pip inverts this variable

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.integration.fleet_checks import (
     CONFIG,
@@ -137,7 +137,7 @@ def test_bad_setting_is_undone_however_often_it_is_deployed(servers: Servers) ->
 
 def test_stalled_voters_are_never_restarted_together(servers: Servers, wheel: Path) -> None:
     edit = (f"\nNEWEST = {NEWEST}", f"\nNEWEST = {NEWEST + 1}")
-    newer = modify_wheel(wheel, "newer", {"ringrift/node/state/formats.py": edit})
+    newer = modify_wheel(wheel, "newer", {"ringrift/cluster/state/formats.py": edit})
     pauses_s, steps = [8, 60], []
     with servers.spawn(RINGRIFT, "fleet", "upgrade", newer, *QUICKLY) as process:
         for line in process.stderr:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from tests.support.integration.fleet_checks import (
     NAMES,
     VOTERS,

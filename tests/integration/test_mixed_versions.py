@@ -15,7 +15,7 @@ import pytest
 from ringrift import __version__
 from ringrift.base.errors import UserError
 from ringrift.client import RefusedError
-from ringrift.node.state import formats
+from ringrift.cluster.state import formats
 from ringrift.ops import Reporter
 from ringrift.ops.cluster_setup import request_admission
 from ringrift.wire.actions import (

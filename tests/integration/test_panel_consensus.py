@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from ringrift.base.caches import cache_directory
+from ringrift.cluster.state.models import Verdict
 from ringrift.engine.config import Config
-from ringrift.node.state.models import Verdict
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.network.network import initial_network
 from tests.support.integration.cluster import Cluster, StandaloneNode, is_listening

@@ -10,7 +10,7 @@ import pytest
 
 from ringrift import __version__
 from ringrift.client import Client
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from tests.support.integration.fleet_checks import (
     JOB_TIMEOUT_S,
     VOTERS,

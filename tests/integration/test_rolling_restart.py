@@ -9,7 +9,7 @@ import time
 from contextlib import closing, contextmanager
 
 from ringrift.client import Client, ClientError
-from ringrift.node.state import formats
+from ringrift.cluster.state import formats
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.fleet import Finding, FleetReport, Instance
 from tests.integration import test_mixed_versions as mixed
@@ -89,7 +89,7 @@ def test_code_too_old_for_the_state_exits_2(directory, new):
             node.stop()
             python, _, _, *arguments = node.command("ringrift.node")
             program = (
-                "import sys; from ringrift.node.state import formats; formats.NEWEST -= 1; "
+                "import sys; from ringrift.cluster.state import formats; formats.NEWEST -= 1; "
                 "from ringrift.node.__main__ import main; sys.exit(main(sys.argv[1:]))"
             )
             process = new.spawn([python, "-c", program, *arguments], stderr=subprocess.PIPE)

@@ -3,9 +3,9 @@
 import json
 
 from ringrift import Client, load_model
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.titles import get_titles
 from ringrift.engine.config import Config
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.titles import get_titles
 from ringrift.train.network import initial_network
 from tests.support.integration.cluster import Cluster, data_directory, has_intact_file, is_listening
 from tests.support.integration.hosts import RINGRIFT, wait_for

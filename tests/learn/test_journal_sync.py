@@ -1,11 +1,11 @@
 """Deriving missing journal events from cluster state."""
 
+from ringrift.cluster.state.commands import FailWork
 from ringrift.learn.events import Event, RunCreated, TrainingFailed, TrainingStarted
 from ringrift.learn.journal_sync import find_missing_events
 from ringrift.learn.progress import replay_events
-from ringrift.node.state.commands import FailWork
+from tests.support.cluster.state.cluster import Ledger, sha, training
 from tests.support.learn import SETTINGS
-from tests.support.node.state.cluster import Ledger, sha, training
 
 
 def test_training_failure_is_recorded_when_next_job_is_queued() -> None:

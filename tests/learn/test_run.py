@@ -15,6 +15,9 @@ import trio
 
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state.commands import ImportNetwork, JoinMember
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Done
 from ringrift.learn.events import (
     Event,
     MatchFailed,
@@ -33,13 +36,10 @@ from ringrift.learn.start import StartError, build_run_settings, create_or_resum
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.state.commands import ImportNetwork, JoinMember
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Done
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import make_boot
 from tests.support.learn import make_run
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import make_boot
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 240.0

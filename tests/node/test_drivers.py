@@ -7,15 +7,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from ringrift.node.data.history import History, Recorder
-from ringrift.node.lifecycle.member import MembershipError
-from ringrift.node.raft.proposer import Proposer
-from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.services.leader import ControllerDriver
-from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.commands import (
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state.commands import (
     Command,
     ExpireSession,
     RegisterShard,
@@ -24,12 +17,19 @@ from ringrift.node.state.commands import (
     SetConfigMode,
     SetNodeMode,
 )
-from ringrift.node.state.members import Reach
+from ringrift.cluster.state.members import Reach
+from ringrift.node.data.history import History, Recorder
+from ringrift.node.lifecycle.member import MembershipError
+from ringrift.node.raft.proposer import Proposer
+from ringrift.node.runtime.loops import Wakeup
+from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.services.leader import ControllerDriver
+from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import join_command, shard
 from tests.support.node.drivers import make_membership, run_voter
-from tests.support.node.state.cluster import join_command, shard
 from tests.support.node.virtual_clock import VirtualClock
 
 pytestmark = pytest.mark.usefixtures("newest_format")

@@ -6,18 +6,18 @@ import typing
 import msgspec
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.evidence_files import encode_evidence_file, hash_evidence_file
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import TransferOutcome, TransferWork
 from ringrift.node.data.history import event_name
-from ringrift.node.state import commands as c
-from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Refused
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.wire import events as e
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.raft import Entry
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import (
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import (
     CONFIG,
     Ledger,
     apply_random_commands,

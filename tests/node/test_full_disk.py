@@ -11,6 +11,8 @@ import pytest
 import trio
 
 from ringrift.base.disk import DiskFullError, RealDisk
+from ringrift.cluster.state.commands import RaiseFormat
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.doctor.machine import check_disk
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.health.host import HostMonitor
@@ -19,15 +21,13 @@ from ringrift.node.runtime import log_reserve
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.services import replication
 from ringrift.node.services.replica import REFILL_INTERVAL_S, ReplicaRunner
-from ringrift.node.state.commands import RaiseFormat
-from ringrift.node.state.formats import NEWEST
 from ringrift.settings import disk_space
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.disk_space import DiskSpace
 from ringrift.settings.schema import NodeSettings, Settings
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import Ledger, join_command
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 
 GB = 10**9

@@ -17,8 +17,8 @@ import trio
 
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import NodePaths, read_profile_name
 from ringrift.wire.actions import RestartNode, SetNodeMode
 from tests.support.blocking import run_inline

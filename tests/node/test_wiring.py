@@ -19,6 +19,9 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from ringrift.base.clock import SystemClock
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
@@ -30,13 +33,10 @@ from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.node import Node
 from ringrift.node.service import Service
 from ringrift.node.services import builtin_models
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import NodePaths, write_identity
 from ringrift.settings.schema import Settings
 from ringrift.wire.certificates import Subject
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 KINDS = ("standalone", "voter", "non-voter", "embedded")
 ALL = set(KINDS)

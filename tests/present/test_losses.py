@@ -3,15 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.present.model_index import ModelIndex
 from ringrift.present.model_report import format_model
 from ringrift.present.models import format_policy_loss, format_value_loss
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.tui.panels.curves import draw_loss_panel
-from tests.support.node.state.cluster import CONFIG, Ledger
-from tests.support.node.state.consumers import reload
+from tests.support.cluster.state.cluster import CONFIG, Ledger
+from tests.support.cluster.state.consumers import reload
 
 
 @pytest.fixture

@@ -25,15 +25,15 @@ from cluster_support import (
 from msgspec.structs import replace
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.results import Refused
+from ringrift.node.state.work import EvaluationWork
 from tests.node.backup_site import Site
 
 from ringrift.node.lifecycle.cluster_switch import write_log
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Refused
-from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.raft import Entry
 
 HUGE = 2**53

@@ -19,9 +19,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import Ready
-from ringrift.node.state import commands as c
 from ringrift.wire.raft import Entry
 
 

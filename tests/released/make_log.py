@@ -9,17 +9,17 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.models import Verdict
+from ringrift.cluster.state.results import Done, ShardKept
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork, Needs, SelfplayOptions
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.models import Verdict
-from ringrift.node.state.results import Done, ShardKept
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, SelfplayOptions
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
     CONFIG,
     SELFPLAY,

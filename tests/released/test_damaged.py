@@ -9,19 +9,19 @@ from pathlib import Path
 import pytest
 
 from ringrift.client.errors import InvalidResponseError
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import CHECKED_REPORTS, NEWEST
+from ringrift.cluster.state.shards import Totals
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.overlay_disk import OverlayDisk
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CHECKED_REPORTS, NEWEST
-from ringrift.node.state.shards import Totals
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import NodePaths
 from ringrift.wire.events import StateRepaired
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, Ledger, join_command
+from tests.support.cluster.state.consumers import consume, reload
 from tests.support.node.data.backup_site import cli
 from tests.support.node.process import NodeProcess
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, join_command
-from tests.support.node.state.consumers import consume, reload
 from tests.support.released.releases import extract_fixture
 
 REPAIRS = {"matches": 3, "models": 1, "shards": 3, "items": 2, "sessions": 1_984}

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.state.formats import NEWEST, RELEASED
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
 from ringrift.node.lifecycle.recovery import inspect_log
-from ringrift.node.state.formats import NEWEST, RELEASED
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import NodePaths
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights

@@ -12,6 +12,15 @@ from msgspec import UNSET, UnsetType, defstruct
 
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.commands import JoinMember, decode_command, encode_command
+from ringrift.cluster.state.messages import Message
+from ringrift.cluster.state.models import Imported
+from ringrift.cluster.state.results import Done
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.table import encode_row
+from ringrift.cluster.state.work import Needs
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
 from ringrift.learn.journal_sync import find_missing_events
@@ -27,15 +36,6 @@ from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.ready import HardState, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage
-from ringrift.node.state import formats
-from ringrift.node.state.commands import JoinMember, decode_command, encode_command
-from ringrift.node.state.messages import Message
-from ringrift.node.state.models import Imported
-from ringrift.node.state.results import Done
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.table import encode_row
-from ringrift.node.state.work import Needs
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
 from ringrift.train.data.shards import read_shard
@@ -44,9 +44,9 @@ from ringrift.wire.events import NodeStarted
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.votes import verify_votes
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, make_boot, sha
 from tests.support.node.process import NodeProcess
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, make_boot, sha
 
 HERE = Path(__file__).parent
 BOARD = Config.parse(CONFIG)

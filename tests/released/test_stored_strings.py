@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ringrift.node.state import commands, formats, legacy_messages, messages
-from ringrift.node.state.table import encode_row
+from ringrift.cluster.state import commands, formats, legacy_messages, messages
+from ringrift.cluster.state.table import encode_row
 from tests.support.released.scenarios import FIRST_FORMAT, transcript_path
 from tests.support.released.transcript import RestoringTranscript, Transcript, render, run
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.shared import scale_search_budget
-from ringrift.node.state.commands import AddWork
-from ringrift.node.state.work import Kind
+from ringrift.cluster.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.cluster.pipeline.shared import scale_search_budget
+from ringrift.cluster.state.commands import AddWork
+from ringrift.cluster.state.work import Kind
 from ringrift.settings.profile import load_settings, sanitize_name
 from ringrift.settings.schema import SECTIONS, SettingsError
 from tests.support.paths import ROOT

@@ -34,8 +34,8 @@ from pathlib import Path
 import psutil
 
 from ringrift.client import Client, ClientError
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.actions import ActionRequest, CreateToken, SetConfigMode, SetNodeMode
 from ringrift.wire.join import Role
 from ringrift.wire.views import StatusView

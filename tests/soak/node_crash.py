@@ -26,10 +26,10 @@ import trio
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
 from ringrift.client import Client, ClientError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
 from ringrift.settings.directory import NodePaths, start_next_boot
 from ringrift.train.data.shards import read_shard

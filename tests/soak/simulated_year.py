@@ -26,30 +26,22 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ringrift.client import Client, ClientError
-from ringrift.node.data.placement import (
-    ReplicaPlacement,
-    RetentionPolicy,
-    StoredFile,
-    select_for_deletion,
-)
-from ringrift.node.lifecycle import backup
-from ringrift.node.pipeline.cluster import expiry
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.selfplay import fair_share
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training.retirement import retire
-from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.pipeline.training.training_jobs import schedule_training
-from ringrift.node.raft.autopilot import plan_format_upgrade
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.members import Abilities, Boot, Reach
-from ringrift.node.state.results import Claimed, Refused, Result, SessionOpened
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
-from ringrift.node.state.work import (
+from ringrift.cluster.pipeline.cluster import expiry
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
+from ringrift.cluster.pipeline.selfplay import fair_share
+from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.pipeline.training.retirement import retire
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.pipeline.training.training_jobs import schedule_training
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.members import Abilities, Boot, Reach
+from ringrift.cluster.state.results import Claimed, Refused, Result, SessionOpened
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.state import MAX_STATE_BYTES, ClusterState
+from ringrift.cluster.state.work import (
     EvaluationOutcome,
     EvaluationWork,
     Item,
@@ -59,9 +51,17 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
+from ringrift.node.data.placement import (
+    ReplicaPlacement,
+    RetentionPolicy,
+    StoredFile,
+    select_for_deletion,
+)
+from ringrift.node.lifecycle import backup
+from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.settings.schema import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.wire.raft import NO_SESSION, Entry
-from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 
 CONFIGS = tuple(
     f"{b}_{n}p" for b in ("hex8", "square8", "square19", "hexagonal") for n in (2, 3, 4)

@@ -4,7 +4,7 @@ from typing import get_args
 
 import pytest
 
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import GPU_ONLY_PRESETS
 from tests.support.integration.architectures import (

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.pipeline.evaluation.matches import count_evaluation_nodes
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes
 from tests.support.soak.drill_cluster import FAULTY_JOB, DrillCluster
 from tests.support.train.damaged_models import save_damaged_model
 from tests.support.waiting import wait_until

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from ringrift.builtin.ladder import ANCHOR_SIMULATIONS, read_calibration
+from ringrift.cluster.state.reports import ANCHORS
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
-from ringrift.node.state.reports import ANCHORS
 from ringrift.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.stats.promotion import HEURISTIC, expected_win_rate
 from ringrift.stats.rating import Match, Rating, fit_ratings

@@ -30,13 +30,13 @@ from msgspec.structs import replace
 
 from ringrift.build import build_id
 from ringrift.client import Remote
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.deploy import service
 from ringrift.deploy.service_spec import Scope, ServiceSpec, get_own_account
 from ringrift.doctor import check, context, engine, machine, ports
 from ringrift.doctor.runner import CheckResult, build_checks, resolve_installation, run_checks
 from ringrift.node.membership import tailscale
 from ringrift.node.net import credentials
-from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker import answer_check
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates, views

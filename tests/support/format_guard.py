@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Applied
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.raft import Entry
 
 RELEASED_TESTS = Path(__file__).parents[1] / "released"

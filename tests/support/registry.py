@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from ringrift.base.disk import RealDisk
 from ringrift.client import node_socket_path
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.raft.ready import Ready
 from ringrift.node.raft.storage import Storage
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
 from ringrift.registry.sources import read_stopped_node
 from ringrift.settings.directory import NodePaths
 from ringrift.wire.files import ShardQuery

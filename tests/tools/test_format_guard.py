@@ -11,8 +11,8 @@ from tests.support.paths import ROOT
 CONFTEST = "from tests.conftest import pytest_configure"
 TESTS = """
 import pytest
-from ringrift.node.state.formats import NEWEST
-from tests.support.node.state.cluster import Ledger
+from ringrift.cluster.state.formats import NEWEST
+from tests.support.cluster.state.cluster import Ledger
 
 @pytest.fixture
 def old(): return Ledger.bootstrap(1)

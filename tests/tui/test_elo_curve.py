@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.experiments.curves import CurveRun
+from ringrift.cluster.pipeline.models import ratings
+from ringrift.cluster.pipeline.models.trends import analyze_ratings
+from ringrift.cluster.pipeline.training import retirement
+from ringrift.cluster.state.commands import RollBack
 from ringrift.node.health.learning_verdict import add_learning_verdict, classify_trend
-from ringrift.node.pipeline.models import ratings
-from ringrift.node.pipeline.models.trends import analyze_ratings
-from ringrift.node.pipeline.training import retirement
-from ringrift.node.state.commands import RollBack
 from ringrift.present.curve_csv import format_curve_csv
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.stats.ladder import load_builtin_rating
@@ -22,9 +22,9 @@ from ringrift.tui.draw.band_chart import BandPoint, draw_band_chart
 from ringrift.tui.draw.lines import to_plain
 from ringrift.wire.views import GainView, StageAgeView, TrendView
 from ringrift.wire.views.curves import build_curve
+from tests.support.cluster.state.cluster import CONFIG, sha
+from tests.support.cluster.state.consumers import reload
 from tests.support.node.api.views import make_status, start_from_builtin
-from tests.support.node.state.cluster import CONFIG, sha
-from tests.support.node.state.consumers import reload
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.rated_cluster import RatedCluster
 from tests.support.tui.synthetic_cluster import SyntheticCluster

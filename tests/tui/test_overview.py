@@ -6,8 +6,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.next_step import find_next_step
-from ringrift.node.state import commands as c
 from ringrift.present.progress import describe_next_step, format_next_step
 from ringrift.present.status_report import format_screen
 from ringrift.stats.ladder import load_builtin_rating
@@ -21,8 +21,8 @@ from ringrift.wire.views import (
     MeasuredGainView,
     TrendView,
 )
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.node.api.views import make_observation, make_status, start_from_builtin
-from tests.support.node.state.cluster import CONFIG, Ledger
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import CONFIGS, SyntheticCluster
 

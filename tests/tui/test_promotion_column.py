@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.api.model_listing import select_models
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.cluster.pipeline.panels import PanelCluster
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import SyntheticCluster
 

@@ -7,7 +7,7 @@ from ringrift.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import Certificate, PanelMember, Terms
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.votes import CertificateError, sign_vote, verify_votes
-from tests.support.node.state.cluster import CONFIG, sha
+from tests.support.cluster.state.cluster import CONFIG, sha
 
 KEYS = [SigningKey(bytes([number])) for number in range(4)]
 

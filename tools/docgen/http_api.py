@@ -7,7 +7,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from ringrift.node.state import messages
+from ringrift.cluster.state import messages
 from ringrift.wire.actions import ActionRequest
 from ringrift.wire.join import Role
 from ringrift.wire.views import ErrorView

@@ -13,7 +13,7 @@ os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
 os.sched_getaffinity = lambda pid: set(range(CORES))
 
 if "ringrift.node" in sys.orig_argv:
-    from ringrift.node.pipeline.cluster import scaling
+    from ringrift.cluster.pipeline.cluster import scaling
 
     scaling.BASE_DECISIONS_PER_S /= CORES
     scaling.MIN_SPAN_S *= CORES

@@ -24,7 +24,7 @@ from ringrift.deploy.agent.system import AgentError, read_text, run, write_file,
 INSTALL_TIMEOUT_S = 3600
 CONSTRAINTS = "ringrift/constraints.txt"
 SELF_TEST = "ringrift.node.lifecycle.self_test"
-FORMATS = "ringrift/node/state/formats.py"
+FORMATS = "ringrift/cluster/state/formats.py"
 
 
 class _Wheel(NamedTuple):

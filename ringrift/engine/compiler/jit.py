@@ -57,6 +57,7 @@ KERNEL_PACKAGES: dict[Path, tuple[Path, ...]] = {
 NOT_COMPILED = frozenset(
     {
         "bench.py",
+        "board_sizes.py",
         "compiler/kernel_cache.py",
         "compiler/mode.py",
         "game.py",

@@ -15,6 +15,15 @@ import msgspec
 from ringrift import builtin
 from ringrift.base.clock import Clock
 from ringrift.base.format import plural
+from ringrift.cluster.pipeline.cluster.devices import get_lookahead_feature
+from ringrift.cluster.pipeline.shared import effective_section
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.commands import AddWork, Command, CommandError
+from ringrift.cluster.state.results import Done, Queued, Refused, format_result_message
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.titles import CPU_CHAMPION
+from ringrift.cluster.state.work import EvaluationWork, payload_kind
 from ringrift.node.api.cpu_title import build_cpu_title_change, describe_title_changes, find_holders
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.join_requests import SendQuery, query_join_request
@@ -30,17 +39,8 @@ from ringrift.node.api.references import (
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.pairing import DENY_TOPIC, LOOKUP_TOPIC
-from ringrift.node.pipeline.cluster.devices import get_lookahead_feature
-from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.state import commands
-from ringrift.node.state.commands import AddWork, Command, CommandError
-from ringrift.node.state.results import Done, Queued, Refused, format_result_message
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import CPU_CHAMPION
-from ringrift.node.state.work import EvaluationWork, payload_kind
 from ringrift.settings.schema import Settings
 from ringrift.train.base.header import read_lookahead_version
 from ringrift.wire import actions

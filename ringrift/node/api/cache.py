@@ -8,13 +8,13 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.changes import StatusChangeDetector
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.activity import Activity
 from ringrift.node.runtime.loops import LoopReporter, Wakeup

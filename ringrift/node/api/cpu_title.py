@@ -1,18 +1,18 @@
 """Build the command for an operator's promotion or rollback of the CPU champion, and report it."""
 
-from ringrift.node.api.references import resolve_config, resolve_model
-from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.tracks import can_serve_on_cpu
-from ringrift.node.pipeline.models.cpu_champions import (
+from ringrift.cluster.pipeline.cluster.tracks import can_serve_on_cpu
+from ringrift.cluster.pipeline.models.cpu_champions import (
     find_cpu_champion,
     find_previous_cpu_champion,
     has_gpu_champion,
 )
-from ringrift.node.pipeline.models.titles import find_holder
-from ringrift.node.state import commands
-from ringrift.node.state.models import Model
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION
+from ringrift.cluster.pipeline.models.titles import find_holder
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.titles import CHAMPION, CPU_CHAMPION
+from ringrift.node.api.references import resolve_config, resolve_model
+from ringrift.node.net.access import RequestError
 from ringrift.wire.actions import SetChampion
 
 

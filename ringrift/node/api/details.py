@@ -7,6 +7,8 @@ from msgspec.structs import asdict, replace
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import WORK_STATES, WorkState
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.listing import MAX_PAGE_ITEMS, build_list_response, parse_limit
 from ringrift.node.api.references import resolve_member
@@ -24,8 +26,6 @@ from ringrift.node.net.access import (
     parse_unsigned,
 )
 from ringrift.node.net.queries import NodeQueries
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import WORK_STATES, WorkState
 from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AttemptView, NodeDetailView
 from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Iterable
 
+from ringrift.cluster.pipeline.training.retirement import batch_hashes
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.shards import Shard
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.references import resolve_config
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.training.retirement import batch_hashes
-from ringrift.node.state import commands
-from ringrift.node.state.shards import Shard
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import DropGames
 
 MAX_SUGGESTIONS = 10

@@ -4,17 +4,17 @@ from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
-from ringrift.node.api.references import resolve_config, resolve_prefix
-from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.tracks import architecture_name
-from ringrift.node.pipeline.models.seeding import (
+from ringrift.cluster.pipeline.cluster.tracks import architecture_name
+from ringrift.cluster.pipeline.models.seeding import (
     build_transfer_item,
     choose_source,
     is_transferable,
 )
-from ringrift.node.state.commands import AddWork
-from ringrift.node.state.models import Model
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.commands import AddWork
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
+from ringrift.node.api.references import resolve_config, resolve_prefix
+from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
 

@@ -6,6 +6,22 @@ import msgspec
 
 from ringrift import builtin
 from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
+from ringrift.cluster.pipeline.cluster.costs import size_match
+from ringrift.cluster.pipeline.cluster.scaling import is_mature
+from ringrift.cluster.pipeline.evaluation.matches import (
+    build_evaluation_item,
+    choose_match_simulations,
+)
+from ringrift.cluster.pipeline.evaluation.tournament import build_rating_match
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.cluster.pipeline.training.training_jobs import (
+    needs_warm_start,
+    plan_training_job,
+)
+from ringrift.cluster.state.commands import AddWork
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork, Needs, TrainingWork, payload_kind
 from ringrift.node.api.references import (
     read_builtin_model,
     resolve_config,
@@ -13,22 +29,6 @@ from ringrift.node.api.references import (
     resolve_model,
 )
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.costs import size_match
-from ringrift.node.pipeline.cluster.scaling import is_mature
-from ringrift.node.pipeline.evaluation.matches import (
-    build_evaluation_item,
-    choose_match_simulations,
-)
-from ringrift.node.pipeline.evaluation.tournament import build_rating_match
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
-from ringrift.node.pipeline.training.training_jobs import (
-    needs_warm_start,
-    plan_training_job,
-)
-from ringrift.node.state.commands import AddWork
-from ringrift.node.state.features import Features
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, TrainingWork, payload_kind
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import (
     AddEvaluation,

@@ -2,7 +2,7 @@
 
 from msgspec.structs import asdict
 
-from ringrift.node.pipeline.shared import SHARED_SECTIONS
+from ringrift.cluster.pipeline.shared import SHARED_SECTIONS
 from ringrift.settings.schema import SECTIONS, Settings
 from ringrift.wire.setting_names import display_name
 

@@ -2,9 +2,9 @@
 
 from statistics import fmean
 
+from ringrift.cluster.state.members import Member
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.state.members import Member
 from ringrift.wire.views import NodeView, PeerRole, PeerView
 
 GIB = 1 << 30

@@ -13,8 +13,7 @@ import structlog
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
-from ringrift.node.model_list import SavedModelList, build_saved_list
-from ringrift.node.pipeline.models.ratings import (
+from ringrift.cluster.pipeline.models.ratings import (
     ModelCatalog,
     Ratings,
     RegistrySnapshot,
@@ -23,10 +22,11 @@ from ringrift.node.pipeline.models.ratings import (
     fit_config_ratings,
     snapshot_registry,
 )
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.titles import list_holders
+from ringrift.node.model_list import SavedModelList, build_saved_list
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import list_holders
 from ringrift.stats.rating import RatingFit
 from ringrift.wire.views import ModelsView
 

@@ -6,9 +6,9 @@ Every function raises `RequestError` if the reference is unknown or ambiguous.
 from collections.abc import Iterable
 
 from ringrift import builtin
+from ringrift.cluster.state.models import ConfigRow
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import RequestError
-from ringrift.node.state.models import ConfigRow
-from ringrift.node.state.state import ClusterState
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import ModelFile, inspect_model_file
 

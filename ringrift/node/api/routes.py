@@ -17,6 +17,8 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
+from ringrift.cluster.state.audit import MAX_TEXT
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.listing import parse_flag
 from ringrift.node.api.metrics import serve_metrics
@@ -35,8 +37,6 @@ from ringrift.node.net.access import (
 )
 from ringrift.node.net.owner_only import is_stranger
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.state.audit import MAX_TEXT
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder

@@ -4,8 +4,7 @@ from contextlib import suppress
 
 import msgspec
 
-from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.shared import (
+from ringrift.cluster.pipeline.shared import (
     CONFIGS_SETTING,
     effective_settings,
     follows_profile,
@@ -13,9 +12,10 @@ from ringrift.node.pipeline.shared import (
     resolve_initial_configs,
     with_json_values,
 )
-from ringrift.node.state import commands
-from ringrift.node.state.features import Features
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.state import ClusterState
+from ringrift.node.net.access import RequestError
 from ringrift.settings.conflicts import find_conflicts
 from ringrift.settings.profile import expand_configs
 from ringrift.settings.schema import Settings, SettingsError, validate_settings

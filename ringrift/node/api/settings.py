@@ -12,10 +12,10 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.shared import SHARED_SECTIONS, effective_settings, list_shared_values
-from ringrift.node.state.audit import AuditLine
-from ringrift.node.state.shared_settings import SharedSetting
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.pipeline.shared import SHARED_SECTIONS, effective_settings, list_shared_values
+from ringrift.cluster.state.audit import AuditLine
+from ringrift.cluster.state.shared_settings import SharedSetting
+from ringrift.cluster.state.state import ClusterState
 from ringrift.settings.schema import Settings, describe_fields
 from ringrift.wire.views import FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 

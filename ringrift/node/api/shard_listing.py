@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import islice
 
-from ringrift.node.state.shards import Shard
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.shards import Shard
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.files import MAX_LISTED_SHARDS, ShardQuery, ShardsView, ShardView
 
 MODEL_PATTERN = re.compile(r"[0-9a-f]{4,64}")

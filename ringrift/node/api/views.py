@@ -9,6 +9,19 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.pipeline.cluster.idle_gpus import explain_idle_gpu
+from ringrift.cluster.pipeline.models.cpu_champions import (
+    find_cpu_champion,
+    find_previous_cpu_champion,
+)
+from ringrift.cluster.pipeline.models.seeding import find_waiting_configs
+from ringrift.cluster.pipeline.training.fine_tuning import estimate_shortfall
+from ringrift.cluster.pipeline.training.training_jobs import count_new_samples
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.members import NODE_ROLES, Member
+from ringrift.cluster.state.models import ConfigRow
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import WORK_STATES, Item, Kind
 from ringrift.node.api.join_requests import list_join_requests
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
@@ -33,19 +46,6 @@ from ringrift.node.health.stages import (
 )
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.upgrade import build_upgrade_view
-from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
-from ringrift.node.pipeline.models.cpu_champions import (
-    find_cpu_champion,
-    find_previous_cpu_champion,
-)
-from ringrift.node.pipeline.models.seeding import find_waiting_configs
-from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
-from ringrift.node.pipeline.training.training_jobs import count_new_samples
-from ringrift.node.state import formats
-from ringrift.node.state.members import NODE_ROLES, Member
-from ringrift.node.state.models import ConfigRow
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import WORK_STATES, Item, Kind
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.impact import describe_files_at_risk
 from ringrift.wire.peer import SoftState

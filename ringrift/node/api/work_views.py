@@ -8,11 +8,8 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from ringrift.base.format import format_size, plural
-from ringrift.node.health.observed import Observation
-from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.health.queue.waiting import QueueExplainer
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import (
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import (
     WORK_STATES,
     EqualTime,
     EvaluationWork,
@@ -24,6 +21,9 @@ from ringrift.node.state.work import (
     TransferWork,
     WorkState,
 )
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.queue.running import RunningWork
+from ringrift.node.health.queue.waiting import QueueExplainer
 from ringrift.wire.details import AttemptView, WorkDetailView
 from ringrift.wire.views import WaitReasonView, WorkView
 

@@ -2,8 +2,8 @@
 
 import sqlite3
 
-from ringrift.node.state.results import Applied
-from ringrift.node.state.work import MAX_ITEMS_V15
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.work import MAX_ITEMS_V15
 from ringrift.wire.details import AttemptOutcome, AttemptView
 from ringrift.wire.events import (
     AnyEvent,

@@ -14,11 +14,11 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 
 from ringrift.base.format import join_names
+from ringrift.cluster.state.files import NeededFile
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.placement import ReplicaPlacement, is_ephemeral
 from ringrift.node.data.stranded import FILE_KIND_LABELS
-from ringrift.node.state.files import NeededFile
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FilesAtRiskView
 
 MAX_EXAMPLES = 3

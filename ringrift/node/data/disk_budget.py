@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.base.format import format_size
-from ringrift.node.state.shards import ShardFacts
+from ringrift.cluster.state.shards import ShardFacts
 
 SAMPLE_BYTES_PER_SHARD_BYTE: Final = 6.5
 """The size of a shard's cached samples. It is 4.6 on the small boards, and 6.5 on the large."""

@@ -11,15 +11,15 @@ import structlog
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.state.commands import Command, ReportFiles
+from ringrift.cluster.state.files import NeededFile
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.departure import DepartureRule, explain_obstacle
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.files import NeededFile
-from ringrift.node.state.state import ClusterState
 
 MAX_CONCURRENT_UPLOADS = 3
 RETRY_INTERVAL_S = 1.0

@@ -18,6 +18,7 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import plural
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter, is_sha256
 from ringrift.node.data.transfer import (
     BlobDownload,
@@ -27,7 +28,6 @@ from ringrift.node.data.transfer import (
     locate_blob,
 )
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.certificates import Subject
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport

@@ -18,13 +18,13 @@ import structlog
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.shards import Shard
+from ringrift.cluster.state.work import MAX_ITEMS_V15
 from ringrift.node.data import attempts
 from ringrift.node.raft.replica import EntryCursor, FeedBehindError, Replica
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.state.results import Applied
-from ringrift.node.state.shards import Shard
-from ringrift.node.state.work import MAX_ITEMS_V15
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.details import AttemptView
 from ringrift.wire.events import (

@@ -15,10 +15,10 @@ import msgspec
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.net.access import RequestError, decode_body
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
 
 KEEP_TOPIC = "keep"

@@ -12,10 +12,10 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from ringrift.cluster.state.files import NeededFile
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.disk_budget import DiskBudget
-from ringrift.node.state.files import NeededFile
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 
 MIN_REPLICAS = 2
 LARGE_CLUSTER_REPLICAS = 3

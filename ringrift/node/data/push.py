@@ -15,14 +15,14 @@ import structlog
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.health.codes import upload_circuit_name
 from ringrift.node.membership.addresses import Address
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.certificates import read_server_subject
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy

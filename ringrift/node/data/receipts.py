@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.state.commands import Command, ReportFiles
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.state import ClusterState
 
 POLL_INTERVAL_S = 0.25
 REGISTRATION_TIMEOUT_S = 120.0

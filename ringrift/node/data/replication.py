@@ -14,6 +14,9 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import plural
+from ringrift.cluster.state.commands import Command, ReportFiles
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.backup.contents import select_essential_files
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.departure import DepartureRule, DepartureScan
@@ -31,9 +34,6 @@ from ringrift.node.membership.liveness import REPLICATION_TIMEOUT_S, find_down_n
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FilesAtRiskView, MetricValue, ReplicasView
 

@@ -16,8 +16,8 @@ import structlog
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.format import is_or_are, plural
 from ringrift.base.writing import write_private_file
+from ringrift.cluster.state.files import NeededFile
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.files import NeededFile
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.text import printable
 

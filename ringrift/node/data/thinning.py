@@ -8,8 +8,8 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from ringrift.node.state.models import Model
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
 
 MIN_THINNED_BYTES: Final = 5_000_000
 """Smaller models would free too little to be worth their loss."""

@@ -11,12 +11,12 @@ import httpx
 import trio
 
 from ringrift.base.clock import BlockingRunner
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobWriter, ContentMismatchError
 from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
 from ringrift.node.membership.addresses import Address
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.join import Place
 

@@ -3,13 +3,13 @@
 from typing import Final
 
 from ringrift.base.config_names import count_players
+from ringrift.cluster.pipeline.evaluation.budget import may_start_test
+from ringrift.cluster.pipeline.evaluation.challenges import is_running, list_queues
+from ringrift.cluster.pipeline.evaluation.matches import Challenge
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.evaluation.budget import may_start_test
-from ringrift.node.pipeline.evaluation.challenges import is_running, list_queues
-from ringrift.node.pipeline.evaluation.matches import Challenge
-from ringrift.node.state.models import Model
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork
 from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.fixed_length import run_test
 from ringrift.wire.panels import MIN_PANEL_SIZE

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.codes import BlockCode, BlockReason
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
 
 

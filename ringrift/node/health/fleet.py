@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.fleet import FleetReport, Instance
 from ringrift.wire.reports import AgedFleetReport
 from ringrift.wire.views import CostView

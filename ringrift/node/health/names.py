@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable
 
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.work_kinds import Kind
 
 

@@ -3,7 +3,7 @@
 from itertools import islice, takewhile
 from typing import Final
 
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.views import ConfigView, NextStepView
 
 RATE_WINDOW_MS: Final = 3_600_000

@@ -4,14 +4,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from ringrift.cluster.pipeline.selfplay.allocation import NO_SHARES, Shares
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.liveness import HEALTH_TIMEOUT_S, is_down
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.membership.tailnet_machine import TailnetMachine
-from ringrift.node.pipeline.selfplay.allocation import NO_SHARES, Shares
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item
 from ringrift.settings.schema import Settings
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (

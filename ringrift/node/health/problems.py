@@ -13,6 +13,9 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.cluster.expiry import TimeoutTracker
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item
 from ringrift.node.health import detectors
 from ringrift.node.health.detectors.reported import detect_without_leader
 from ringrift.node.health.detectors.stalls import find_configs_expecting_games, newest_shard_hash
@@ -22,9 +25,6 @@ from ringrift.node.health.quorum import diagnose_consensus, has_quorum
 from ringrift.node.health.readiness import readiness
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.stalled import merge_stalls
-from ringrift.node.pipeline.cluster.expiry import TimeoutTracker
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item
 from ringrift.wire.problems import kinds
 from ringrift.wire.problems.kinds import get_kind
 from ringrift.wire.problems.model import ProblemId, identify

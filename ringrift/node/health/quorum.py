@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.names import join_names, member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 

@@ -9,10 +9,10 @@ import math
 from dataclasses import dataclass, replace
 
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.health.observed import Observation
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 
 SILENCE_S = 3.5
 """Time without a heartbeat (sent every second) after which a voter is considered silent."""

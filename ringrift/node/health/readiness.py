@@ -1,8 +1,8 @@
 """Decide whether this node is a working member of its cluster."""
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import Readiness
 

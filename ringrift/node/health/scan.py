@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import QueueExplainer
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 
 
 @dataclass(frozen=True)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from ringrift.base.format import inflect
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum, is_planned_outage
@@ -17,7 +18,6 @@ from ringrift.node.health.resilience import (
     classify_score,
     compute_resilience,
 )
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems.kinds import get_kind
 from ringrift.wire.views import HealthView, ProblemView, ScoreComponentView
 

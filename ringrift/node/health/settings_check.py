@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from ringrift.base.clock import Clock
-from ringrift.node.pipeline.shared import SHARED_SECTIONS
+from ringrift.cluster.pipeline.shared import SHARED_SECTIONS
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.settings.conflicts import Conflict, find_conflicts
 from ringrift.settings.schema import Settings

@@ -6,17 +6,17 @@ together. Background replication is not counted as a sync.
 
 from collections.abc import Mapping
 
-from ringrift.node.health.detectors.learning import PLATEAU_S
-from ringrift.node.health.observed import HistorySource, Observation
-from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.pipeline.cluster.deadlines import (
+from ringrift.cluster.pipeline.cluster.deadlines import (
     MAX_EVALUATION_DEADLINE_S,
     compute_evaluation_deadline_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,
 )
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item, Kind
+from ringrift.node.health.detectors.learning import PLATEAU_S
+from ringrift.node.health.observed import HistorySource, Observation
+from ringrift.node.health.queue.running import RunningWork
 from ringrift.wire.job import EXPORT_UNIT, FETCH_UNIT, SHARDS_UNIT
 from ringrift.wire.views import StageAgeView
 

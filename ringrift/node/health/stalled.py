@@ -6,11 +6,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item, Kind
 from ringrift.node.health.names import format_work_kind
 from ringrift.node.health.queue.waiting import Obstacle, Verdict
 from ringrift.node.health.scan import Scan
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind
 from ringrift.wire.actions import SetNodeMode
 from ringrift.wire.problems import kinds
 from ringrift.wire.problems.model import ProblemKind

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
+from ringrift.cluster.state.shards import Shard
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.state.shards import Shard
-from ringrift.node.state.state import ClusterState
 
 RATE_WINDOW_MS: Final = 600_000
 """Long enough to cover several shards of a slow job, and a small node's pause for training."""

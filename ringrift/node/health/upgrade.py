@@ -4,8 +4,8 @@ from collections import Counter
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.reports import FormatHoldReport
 from ringrift.wire.views import UpgradeView
 

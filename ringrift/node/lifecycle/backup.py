@@ -8,10 +8,10 @@ import msgspec
 
 from ringrift.base.bounded import GIB, MIB, open_bounded
 from ringrift.base.writing import PRIVATE, atomic_write
+from ringrift.cluster.state.formats import FormatError
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.data.backup.snapshots import Snapshot, decode_snapshot
 from ringrift.node.lifecycle.recovery import RecoveryError
-from ringrift.node.state.formats import FormatError
-from ringrift.node.state.snapshot import SnapshotError
 from ringrift.wire.raft import Voters
 
 MAX_FILE_BYTES = 4 * GIB

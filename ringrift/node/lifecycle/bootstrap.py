@@ -20,6 +20,10 @@ from msgspec.structs import replace
 from ringrift.base.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.base.limits import raise_open_file_limit
 from ringrift.base.lock import DirectoryLock
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state.formats import FormatError
+from ringrift.cluster.state.members import Boot, Reach
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
@@ -37,13 +41,9 @@ from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.guarded_disk import GuardedDisk
 from ringrift.node.runtime.known_secrets import find_node_secrets
 from ringrift.node.runtime.reporting import logging_to
-from ringrift.node.state.formats import FormatError
-from ringrift.node.state.members import Boot, Reach
-from ringrift.node.state.snapshot import SnapshotError
 from ringrift.settings.directory import (
     Identity,
     NodePaths,

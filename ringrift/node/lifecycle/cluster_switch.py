@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ringrift.base.disk import Disk, DiskFullError, RealDisk
 from ringrift.base.writing import fsync_path
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
@@ -26,7 +27,6 @@ from ringrift.node.raft.storage import (
     read_vote,
 )
 from ringrift.node.runtime.overlay_disk import OverlayDisk
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire.raft import Entry
 

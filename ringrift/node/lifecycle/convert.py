@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from ringrift.base.disk import RealDisk
 from ringrift.base.writing import fsync_path
+from ringrift.cluster.state import commands
+from ringrift.cluster.state.results import Refused, SessionLost
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
 from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log, require_identity
 from ringrift.node.net import credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.state import commands
-from ringrift.node.state.results import Refused, SessionLost
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Timing

@@ -11,8 +11,8 @@ from pathlib import Path
 from ringrift.base.bounded import read_bounded
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.text import decode_text
+from ringrift.cluster.state import formats
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state import formats
 from ringrift.wire.reports import FormatHoldReport, shorten
 
 POLL_INTERVAL_S = 1.0

@@ -8,10 +8,10 @@ import structlog
 
 from ringrift.base.clock import BlockingRunner
 from ringrift.base.writing import PRIVATE, atomic_write
+from ringrift.cluster.state.commands import Command, RaiseFormat
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.routes import frame_chunks
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.state.commands import Command, RaiseFormat
-from ringrift.node.state.state import ClusterState
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("upgrade")
 

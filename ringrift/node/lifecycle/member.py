@@ -17,14 +17,20 @@ from msgspec import UNSET
 from ringrift.base.clock import Clock
 from ringrift.base.limits import detect_usable_cores, detect_usable_memory
 from ringrift.build import build_id
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.commands import (
+    Command,
+    CommandError,
+    JoinMember,
+    LeaveCluster,
+    SetTiming,
+)
+from ringrift.cluster.state.members import Abilities, Boot, Reach
+from ringrift.cluster.state.results import Refused
 from ringrift.node.health.host import torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.speed import measure_core_gflops
-from ringrift.node.state import formats
-from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
-from ringrift.node.state.members import Abilities, Boot, Reach
-from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator, select_visible_gpus
 from ringrift.settings.profile import sanitize_name

@@ -13,6 +13,14 @@ from typing import Literal
 from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
+from ringrift.cluster.state.apply_members import revoke_member
+from ringrift.cluster.state.audit import AuditLine
+from ringrift.cluster.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
+from ringrift.cluster.state.members import NODE_ROLES, Member
+from ringrift.cluster.state.repair import repair_state
+from ringrift.cluster.state.results import Refused, format_result_message
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.tables import LogPosition, Tables
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.seeds import load_seeds, save_seeds
 from ringrift.node.net import credentials as own
@@ -20,14 +28,6 @@ from ringrift.node.raft.storage import (
     Storage,
 )
 from ringrift.node.runtime.overlay_disk import OverlayDisk
-from ringrift.node.state.apply_members import revoke_member
-from ringrift.node.state.audit import AuditLine
-from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
-from ringrift.node.state.members import NODE_ROLES, Member
-from ringrift.node.state.repair import repair_state
-from ringrift.node.state.results import Refused, format_result_message
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.settings.directory import Identity, NodePaths, read_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken

@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ringrift.base.threads import run_for_each
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectLostError
@@ -39,7 +40,6 @@ from ringrift.node.lifecycle.restore_target import (
 from ringrift.node.lifecycle.root_key import find_default_root
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, read_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, write_rejoin

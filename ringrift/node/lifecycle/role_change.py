@@ -13,6 +13,7 @@ import msgspec
 from ringrift.base.clock import Clock
 from ringrift.base.disk import RealDisk
 from ringrift.base.format import plural
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.raft import storage
@@ -21,7 +22,6 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, MetricValue, ProblemView

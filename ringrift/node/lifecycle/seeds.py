@@ -8,9 +8,9 @@ import msgspec
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import write_private_file
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.joining import voter_addresses
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, PathError
 from ringrift.settings.location.join_addresses import load_join_addresses
 from ringrift.wire.decoding import json_decoder

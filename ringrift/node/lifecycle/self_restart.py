@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from typing import Final
 
-from ringrift.node.runtime.circuits import split_circuit_name
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.circuits import split_circuit_name
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.views import CircuitView
 from ringrift.wire.work_kinds import WORK_KINDS
 

@@ -11,7 +11,7 @@ import pkgutil
 import sys
 from importlib import import_module
 
-from ringrift.node.state import formats
+from ringrift.cluster.state import formats
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import SettingsError
 

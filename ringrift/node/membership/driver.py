@@ -11,11 +11,11 @@ from dataclasses import asdict
 
 from ringrift.base.clock import Clock
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state.members import Member
 from ringrift.node.membership.member_state import Peer, build_peer_table
 from ringrift.node.membership.swim import Gossip, MemberStatus, OutgoingMessages
 from ringrift.node.membership.timing import PUBLISH_INTERVAL_S, GossipTiming
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.members import Member
 from ringrift.wire.peer import Ack, GossipMessage, GossipPacket, Ping, SoftState
 from ringrift.wire.views import MetricValue
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, Literal, TypeVar
 
-from ringrift.node.state.members import Member
+from ringrift.cluster.state.members import Member
 from ringrift.wire.peer import MemberUpdate, SoftState, SoftStateUpdate, Status
 
 _RANK: dict[Status, int] = {"alive": 0, "suspect": 1, "dead": 2}

@@ -33,10 +33,10 @@ from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.base.clock import Clock
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import NODE_ROLES
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import NODE_ROLES
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AccessView
 from ringrift.wire.join import LEAVE_PATH, MEMBER_REVOKED

@@ -25,14 +25,14 @@ from cryptography import x509
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
+from ringrift.cluster.state.members import NODE_ROLES, Role
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net.access import REISSUE_PATH, RENEW_PATH, RequestError, check_membership
 from ringrift.node.net.mesh import Address
 from ringrift.node.net.racing import race_addresses
 from ringrift.node.net.tls import TlsContexts
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.members import NODE_ROLES, Role
-from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.decoding import json_decoder

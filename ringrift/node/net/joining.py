@@ -15,6 +15,10 @@ from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.cluster.state.commands import AdmitMember, Command, ExpireToken
+from ringrift.cluster.state.members import NODE_ROLES, Member
+from ringrift.cluster.state.results import Done, Refused
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import (
     JOIN_PATH,
     RENEW_PATH,
@@ -28,10 +32,6 @@ from ringrift.node.net.access import (
 )
 from ringrift.node.net.credentials import CertificateIssuer, read_csr_key
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.state.commands import AdmitMember, Command, ExpireToken
-from ringrift.node.state.members import NODE_ROLES, Member
-from ringrift.node.state.results import Done, Refused
-from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import (

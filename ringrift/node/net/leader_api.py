@@ -14,10 +14,12 @@ import msgspec
 import trio
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey, LeaseTable
+from ringrift.cluster.state.commands import Command, CommandError, decode_command, encode_command
+from ringrift.cluster.state.results import Result
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable
 from ringrift.node.raft.replica import (
     CommitResult,
     NotLeaderError,
@@ -26,8 +28,6 @@ from ringrift.node.raft.replica import (
     ReplicaStoppedError,
 )
 from ringrift.node.raft.voter import Voter
-from ringrift.node.state.commands import Command, CommandError, decode_command, encode_command
-from ringrift.node.state.results import Result
 from ringrift.wire import peer as p
 
 MAX_CONCURRENT_REQUESTS = 2_048

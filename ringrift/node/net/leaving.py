@@ -15,11 +15,11 @@ from starlette.responses import Response
 from ringrift.base.clock import Clock
 from ringrift.base.format import join_names
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
 from ringrift.node.raft.replica import CommitResult, ReplicaError
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Refused
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.impact import describe_files_at_risk
 from ringrift.wire.join import FILES_AT_RISK, LEAVE_PATH, LeaveReply
 from ringrift.wire.views import FilesAtRiskView

@@ -16,14 +16,14 @@ import trio
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.clock import Clock
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.net.link import Link, encode_frame
 from ringrift.node.raft.observer import FeedError, Observer
 from ringrift.node.raft.replica import FeedBehindError, Replica, ReplicaStoppedError
 from ringrift.node.raft.timing import Timing
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.state.results import Applied
-from ringrift.node.state.snapshot import SnapshotError
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Entry
 

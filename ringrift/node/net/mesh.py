@@ -20,15 +20,15 @@ import structlog
 import trio
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.state.members import MAX_RELAYS, Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.codes import link_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.link import Link, LinkClosedError, LinkError
 from ringrift.node.net.racing import race_addresses
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.state.members import MAX_RELAYS, Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire import peer as p
 from ringrift.wire.join import Place
 from ringrift.wire.raft import RaftMessage

@@ -14,6 +14,9 @@ from starlette.types import ASGIApp
 
 from ringrift import __version__
 from ringrift.base.clock import Clock
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.membership.addresses import (
     MAX_ADDRESSES,
@@ -37,10 +40,7 @@ from ringrift.node.net.tls import PeerPort, TlsContexts, TlsDialer
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS, Timing
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.members import Reach
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity
 from ringrift.settings.schema import PeersSettings
 from ringrift.wire import peer as p

@@ -18,11 +18,11 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.clock import Clock, SystemClock
+from ringrift.cluster.state.members import MAX_RELAYS
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
 from ringrift.node.net.query_channel import QueryChannel
-from ringrift.node.state.members import MAX_RELAYS
 from ringrift.wire import peer as p
 
 MAX_BODY_BYTES = p.MAX_QUERY_BODY_BYTES

@@ -7,10 +7,10 @@ import structlog
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.link import Link
 from ringrift.node.net.peers import NodeAddress, Peers, Reachability
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.schema import PeersSettings
 from ringrift.wire.peer import DIAL_BACK_PROTOCOL
 

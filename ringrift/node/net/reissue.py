@@ -13,6 +13,7 @@ from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.cluster.state.members import Member
 from ringrift.node.net.access import (
     REISSUE_PATH,
     Access,
@@ -26,7 +27,6 @@ from ringrift.node.net.access import (
 from ringrift.node.net.credentials import TOKEN_REQUIRED, read_csr_key
 from ringrift.node.net.joining import JoinHandler, voter_addresses
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.state.members import Member
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder

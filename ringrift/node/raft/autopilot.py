@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from msgspec import UNSET
 
 from ringrift.base.quorum import count_quorum
-from ringrift.node.state import formats
-from ringrift.node.state.commands import RaiseFormat
-from ringrift.node.state.sessions import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.commands import RaiseFormat
+from ringrift.cluster.state.sessions import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.raft import MAX_VOTERS, Voters
 
 

@@ -11,6 +11,10 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.state.commands import CommandError
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.snapshot import Loader, SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.replica import (
     DiscardedRows,
     EntryCursor,
@@ -19,10 +23,6 @@ from ringrift.node.raft.replica import (
     ReplicaError,
     ReplicaStoppedError,
 )
-from ringrift.node.state.commands import CommandError
-from ringrift.node.state.results import Applied
-from ringrift.node.state.snapshot import Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry, Voters
 

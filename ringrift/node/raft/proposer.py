@@ -5,6 +5,9 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.state.commands import Command, OpenSession
+from ringrift.cluster.state.results import SessionLost, SessionOpened
+from ringrift.cluster.state.sessions import WINDOW
 from ringrift.node.raft.replica import (
     CommandLog,
     CommitResult,
@@ -12,9 +15,6 @@ from ringrift.node.raft.replica import (
     OutcomeUnknownError,
     ReplicaError,
 )
-from ringrift.node.state.commands import Command, OpenSession
-from ringrift.node.state.results import SessionLost, SessionOpened
-from ringrift.node.state.sessions import WINDOW
 from ringrift.wire.raft import NO_SESSION
 
 RETRY_INTERVAL_S = 0.05

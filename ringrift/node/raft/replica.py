@@ -11,9 +11,9 @@ from typing import Protocol, Self
 
 import trio
 
-from ringrift.node.state.commands import Command
-from ringrift.node.state.results import Applied, Result
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.results import Applied, Result
+from ringrift.cluster.state.state import ClusterState
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.base.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
+from ringrift.cluster.state.commands import ChangeVoters, encode_command
+from ringrift.cluster.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.log import (
     CORRUPTION_ADVICE,
     HEADER_BYTES,
@@ -42,9 +45,6 @@ from ringrift.node.raft.log import (
 )
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.replica import DiscardedRows
-from ringrift.node.state.commands import ChangeVoters, encode_command
-from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.raft import MAX_VOTERS, NO_SESSION, Entry, Voters
 

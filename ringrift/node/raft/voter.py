@@ -17,6 +17,9 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.disk import Disk, DiskFullError
+from ringrift.cluster.state.commands import ChangeVoters, Command, encode_command
+from ringrift.cluster.state.snapshot import Loader, SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.core import ChangeRefusedError, Proposal
 from ringrift.node.raft.log import SEGMENT_BYTES
 from ringrift.node.raft.ready import (
@@ -48,9 +51,6 @@ from ringrift.node.raft.voter_core import (
     Step,
     VoterCore,
 )
-from ringrift.node.state.commands import ChangeVoters, Command, encode_command
-from ringrift.node.state.snapshot import Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Append, RaftMessage, Voters, has_contiguous_entries
 
 

@@ -9,6 +9,10 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from ringrift.cluster.state.commands import NoOp, encode_command
+from ringrift.cluster.state.results import Applied, Result
+from ringrift.cluster.state.snapshot import Loader, SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.core import InitialState, Proposal, Raft
 from ringrift.node.raft.leader import LeaderState, SnapshotReceiver, SnapshotSender
 from ringrift.node.raft.ready import (
@@ -28,10 +32,6 @@ from ringrift.node.raft.ready import (
 from ringrift.node.raft.replica import DiscardedRows
 from ringrift.node.raft.storage import RecoveredState
 from ringrift.node.raft.timing import Timing
-from ringrift.node.state.commands import NoOp, encode_command
-from ringrift.node.state.results import Applied, Result
-from ringrift.node.state.snapshot import Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import RaftMessage, SnapshotAck, SnapshotChunk, Voters
 
 NOOP_COMMAND = encode_command(NoOp())

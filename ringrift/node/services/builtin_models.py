@@ -5,15 +5,15 @@ from functools import cache
 from typing import Final
 
 from ringrift import builtin
+from ringrift.cluster.pipeline.models.initial_models import (
+    list_configs_awaiting_builtin,
+    list_configs_behind_builtin,
+)
+from ringrift.cluster.pipeline.shared import effective_section
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.models.initial_models import (
-    list_configs_awaiting_builtin,
-    list_configs_behind_builtin,
-)
-from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.actions import SetChampion

@@ -3,21 +3,21 @@
 from functools import partial
 from typing import Final
 
+from ringrift.cluster.pipeline.evaluation.evidence import (
+    PlannedFile,
+    iter_unendorsed,
+    plan_evidence_file,
+)
+from ringrift.cluster.state.commands import EndorsePromotion
+from ringrift.cluster.state.results import Done
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError, BlobWriter
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.endorsements import sign_endorsement
 from ringrift.node.net.peers import Peers
-from ringrift.node.pipeline.evaluation.evidence import (
-    PlannedFile,
-    iter_unendorsed,
-    plan_evidence_file,
-)
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
-from ringrift.node.state.commands import EndorsePromotion
-from ringrift.node.state.results import Done
 from ringrift.wire.certificates import root_fingerprint
 
 MIN_ENDORSE_INTERVAL_S: Final = 0.5

@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.shard_listing import CURSOR_PATTERN, MODEL_PATTERN, list_shards
 from ringrift.node.context import NodeContext
@@ -23,7 +24,6 @@ from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.services.replication import ReplicationService
 from ringrift.node.services.transfers import Transfers
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
 
 UPLOAD_TOPIC = "files.upload"

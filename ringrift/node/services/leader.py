@@ -8,21 +8,21 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.base.clock import Clock
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.pipeline.selfplay.containment import count_blocked_slots
+from ringrift.cluster.pipeline.shared import effective_settings
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.results import Refused
 from ringrift.node.context import NodeContext
 from ringrift.node.controllers import ControlContext, Controller, build_controllers
 from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
-from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
-from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
 from ringrift.node.services.views import ViewService
-from ringrift.node.state.commands import Command
-from ringrift.node.state.results import Refused
 from ringrift.node.worker.worker import Propose
 from ringrift.wire.work_kinds import Kind
 

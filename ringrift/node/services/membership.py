@@ -6,6 +6,8 @@ import trio
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.cluster.state.commands import JoinMember
+from ringrift.cluster.state.members import Reach
 from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.lifecycle.member import Membership, add_measurements, node_name
@@ -14,8 +16,6 @@ from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.environment import EnvironmentMonitor
-from ringrift.node.state.commands import JoinMember
-from ringrift.node.state.members import Reach
 from ringrift.settings.directory import Identity
 from ringrift.wire.certificates import root_fingerprint
 from ringrift.wire.reports import NodeReport

@@ -11,6 +11,10 @@ from typing import Final
 import structlog
 import trio
 
+from ringrift.cluster.state.commands import CastVote, Command, ConfirmStage, ReportFork
+from ringrift.cluster.state.panels import OpenStage, Panel
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.work import Item, Outcome
 from ringrift.node.context import NodeContext
 from ringrift.node.hashgraph.driver import ConsensusSession
 from ringrift.node.hashgraph.participant import EMPTY_RESPONSE
@@ -18,10 +22,6 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.peers import Peers
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
-from ringrift.node.state.commands import CastVote, Command, ConfirmStage, ReportFork
-from ringrift.node.state.panels import OpenStage, Panel
-from ringrift.node.state.results import Refused
-from ringrift.node.state.work import Item, Outcome
 from ringrift.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.events import GossipAncestryInvalid
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES, InvalidEventError

@@ -6,6 +6,8 @@ from contextlib import suppress
 import structlog
 import trio
 
+from ringrift.cluster.state.commands import ExpireSession
+from ringrift.cluster.state.formats import FormatError
 from ringrift.node.context import NodeContext
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.restarts import EXIT_REFUSED
@@ -15,8 +17,6 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
-from ringrift.node.state.commands import ExpireSession
-from ringrift.node.state.formats import FormatError
 from ringrift.wire.events import StateRepaired
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue

@@ -6,6 +6,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from ringrift import __version__
+from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator, Shares
+from ringrift.cluster.pipeline.shared import effective_settings
 from ringrift.node.api.cache import MAX_IDLE_INTERVAL_S, ViewCache
 from ringrift.node.api.details import build_detail_routes
 from ringrift.node.api.probes import build_probe_routes
@@ -18,8 +20,6 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.member import node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.model_list import save_model_list
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
-from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.duplicates import has_joined

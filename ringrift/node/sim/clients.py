@@ -6,9 +6,9 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from ringrift.node.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.state.results import Result
 from ringrift.node.sim.machine import SimulationContext
-from ringrift.node.state.results import Result
 from ringrift.wire.raft import NO_SESSION, Voters
 
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from ringrift.base.format import format_duration, format_size
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.state import MAX_STATE_BYTES
 from ringrift.node.sim.hardware_report import HardwareReport
-from ringrift.node.state.commands import Command
-from ringrift.node.state.state import MAX_STATE_BYTES
 
 COMMAND_NAMES: Final[tuple[str, ...]] = tuple(kind.__name__ for kind in get_args(Command))
 MIN_SEEDS_FOR_ALL_COMMANDS: Final = 100

@@ -9,7 +9,9 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.disk import DiskFullError
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import SessionLost, SessionOpened
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError
 from ringrift.node.raft.ready import DiskTask, WriteLog
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, ReplicaStoppedError
@@ -31,8 +33,6 @@ from ringrift.node.sim.clients import (
 from ringrift.node.sim.disk import DiskHandle
 from ringrift.node.sim.machine import TIMING, Machine, Process
 from ringrift.node.sim.trace import format_message
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.wire.raft import NO_SESSION, RaftMessage
 
 T = TypeVar("T")

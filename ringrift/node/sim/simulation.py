@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Literal
 
+from ringrift.cluster.state.formats import NEWEST, UPGRADE_SOURCES
 from ringrift.node.raft.ready import Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage, bootstrap_storage
 from ringrift.node.sim.checkers.history import CLUSTER, Violation, wrap_unexpected_error
@@ -33,7 +34,6 @@ from ringrift.node.sim.workloads import (
     Worker,
     build_setup_entries,
 )
-from ringrift.node.state.formats import NEWEST, UPGRADE_SOURCES
 from ringrift.wire.raft import Voters
 
 RUN_DURATION_S = 60.0

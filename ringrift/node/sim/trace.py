@@ -7,8 +7,8 @@ import zlib
 from collections.abc import Callable, Sequence
 from typing import Literal
 
+from ringrift.cluster.state.commands import ChangeVoters, decode_command
 from ringrift.node.raft.ready import HardState
-from ringrift.node.state.commands import ChangeVoters, decode_command
 from ringrift.wire import raft
 from ringrift.wire.raft import Entry, RaftMessage
 

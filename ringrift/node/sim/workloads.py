@@ -5,7 +5,13 @@ import random
 from collections.abc import Callable, Sequence
 from hashlib import sha256
 
-from ringrift.node.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.members import Abilities, Boot
+from ringrift.cluster.state.results import Claimed, Queued, SessionLost, SessionOpened
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import Kind, SelfplayOutcome, SelfplayWork
 from ringrift.node.sim.checkers.history import Now
 from ringrift.node.sim.clients import (
     Propose,
@@ -16,12 +22,6 @@ from ringrift.node.sim.clients import (
     TransferLeadership,
 )
 from ringrift.node.sim.machine import SimulationContext
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.members import Abilities, Boot
-from ringrift.node.state.results import Claimed, Queued, SessionLost, SessionOpened
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import Kind, SelfplayOutcome, SelfplayWork
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 CONFIG = "hex8_2p"

@@ -5,11 +5,11 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from ringrift.base.format import format_size
+from ringrift.cluster.state.shards import MAX_SHARD_COST_MS
+from ringrift.cluster.state.work import Kind
 from ringrift.node.data.disk_budget import SELFPLAY_FLOOR_FACTOR
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.resilience import TIERS, Tier
-from ringrift.node.state.shards import MAX_SHARD_COST_MS
-from ringrift.node.state.work import Kind
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.wire.views import CircuitState
 

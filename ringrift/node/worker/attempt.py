@@ -18,11 +18,8 @@ from msgspec.structs import replace
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import format_size
 from ringrift.base.limits import detect_usable_memory
-from ringrift.node.data.blobs import BlobError
-from ringrift.node.data.disk_budget import DiskBudget
-from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
-from ringrift.node.raft.replica import CommitResult, Replica
-from ringrift.node.state.commands import (
+from ringrift.cluster.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
+from ringrift.cluster.state.commands import (
     Command,
     CommandError,
     CompleteWork,
@@ -33,11 +30,14 @@ from ringrift.node.state.commands import (
     encode_command,
     truncate_reason,
 )
-from ringrift.node.state.features import Features
-from ringrift.node.state.reports import Violation, check_outcome, check_shard
-from ringrift.node.state.results import Refused
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import Item, Payload, SelfplayWork
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.reports import Violation, check_outcome, check_shard
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import Item, Payload, SelfplayWork
+from ringrift.node.data.blobs import BlobError
+from ringrift.node.data.disk_budget import DiskBudget
+from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.worker.admission import Slots, compute_cost_ms
 from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import get_handler, list_input_files

@@ -8,8 +8,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
 
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.views import CircuitState
 from ringrift.wire.work_kinds import WORK_KINDS, Kind
 

@@ -9,10 +9,10 @@ import structlog
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import write_private_file
+from ringrift.cluster.state.commands import FailCheck, PassCheck
+from ringrift.cluster.state.results import Refused
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.commands import FailCheck, PassCheck
-from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import DIRECTORY, CheckFailure, check_answers, list_stages
 from ringrift.node.worker.attempt import Propose

@@ -4,10 +4,9 @@ from pathlib import Path
 from typing import Final
 
 from ringrift.builtin import ladder
-from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.work import (
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.work import (
     EqualTime,
     EvaluationWork,
     PanelTask,
@@ -16,6 +15,7 @@ from ringrift.node.state.work import (
     TrainingWork,
     TransferWork,
 )
+from ringrift.node.data.blobs import BlobStore
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.node.worker.kinds.panel_task import PanelTaskHandler

@@ -8,11 +8,12 @@ from typing import Final, NamedTuple
 import trio
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.cluster.tracks import DEFAULT_GPU_PRESET
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.cluster.state.work import SelfplayWork
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.runtime.gpu_features import is_inoperable
-from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker import inference_server
 from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.devices import GpuAllocator
@@ -21,7 +22,6 @@ from ringrift.node.worker.gpu_check import OnResult, check_gpus
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.settings.schema import PipelineSettings, Settings
-from ringrift.train.base.boards import is_large_board
 from ringrift.wire.check import Stage, StageResult
 from ringrift.wire.job import CheckWorkload, Preset, SelfplayJob
 from ringrift.wire.presets import GPU_ONLY_PRESETS

@@ -5,7 +5,7 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.worker.kinds.base import JobError
 from ringrift.wire.job import JobSpec, SelfplayJob, Weights
 

@@ -19,14 +19,14 @@ import trio
 
 from ringrift.base.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.base.format import format_duration, format_size
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.pipeline.cluster.scaling import is_mature
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import SelfplayWork
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.pipeline.cluster.scaling import is_mature
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.breakers import WorkBreakers
 from ringrift.node.worker.job_log import JobLog

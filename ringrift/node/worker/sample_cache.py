@@ -6,9 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.disk_budget import DiskBudget, cut_window, estimate_sample_bytes
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
 
 MIN_AGE_S = 5.0
 """A newer file may belong to a job that started after the running jobs were listed."""

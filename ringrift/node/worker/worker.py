@@ -12,20 +12,20 @@ import trio
 from msgspec import UNSET
 
 from ringrift.base.clock import AwakeClock, BlockingRunner, Clock
-from ringrift.node.health.resilience import MemoryEmergency
-from ringrift.node.pipeline.cluster.expiry import ClaimKey
-from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
-from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
-from ringrift.node.state.commands import (
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.state.commands import (
     ClaimWork,
     CompleteWork,
     FailWork,
     ReturnWork,
 )
-from ringrift.node.state.results import Claimed, Refused
-from ringrift.node.state.work import Item, Kind, Outcome
+from ringrift.cluster.state.results import Claimed, Refused
+from ringrift.cluster.state.work import Item, Kind, Outcome
+from ringrift.node.health.resilience import MemoryEmergency
+from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
+from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
 from ringrift.node.worker.admission import Admission, Slots, choose_kinds
 from ringrift.node.worker.attempt import Attempt, AttemptContext, FinalCommand
 from ringrift.node.worker.attempt import Propose as Propose

@@ -27,16 +27,16 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
+from ringrift.cluster.state.commands import Command, RegisterShard
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import encode
+from ringrift.cluster.state.reports import check_shard
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import Item
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.state.commands import Command, RegisterShard
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import encode
-from ringrift.node.state.reports import check_shard
-from ringrift.node.state.results import Refused
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS

@@ -13,7 +13,7 @@ from itertools import chain, count
 
 from msgspec.structs import replace
 
-from ringrift.node.state.shards import ShardFacts
+from ringrift.cluster.state.shards import ShardFacts
 from ringrift.train.data.run_ids import derive_run_id, run_family
 from ringrift.train.data.shards import GameRecord, ShardHeader
 

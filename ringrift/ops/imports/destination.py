@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Protocol
 
 from ringrift.client import ClientError
-from ringrift.node.pipeline.training.archive import MAX_ARCHIVE_SHARDS, is_archive
-from ringrift.node.state.shards import Shard
+from ringrift.cluster.pipeline.training.archive import MAX_ARCHIVE_SHARDS, is_archive
+from ringrift.cluster.state.shards import Shard
 from ringrift.ops import Reporter
 from ringrift.ops.imports.importer import RETRYABLE, Importer, NotImportedError
 from ringrift.ops.imports.index import ImportIndex, IndexedShard

@@ -14,10 +14,10 @@ from msgspec import UNSET
 from ringrift.base.errors import UserError
 from ringrift.base.format import format_size
 from ringrift.client import Client, ClientError, RefusedError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.recovery import RecoveryError
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
 from ringrift.ops.imports.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.settings.directory import NodePaths

@@ -19,10 +19,10 @@ from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.connection.failover import NodeConnection
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
-from ringrift.node.state.formats import NEWEST
 from ringrift.ops.exports.output_file import choose_output_path, create_output_file
 from ringrift.ops.local_logs import LocalLogs
 from ringrift.ops.support.archive import (

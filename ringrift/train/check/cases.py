@@ -13,8 +13,8 @@ from typing import Final, get_args
 
 from ringrift.builtin import get_baseline_name, get_model_path, ladder
 from ringrift.engine.baselines import BASELINES, HEURISTIC_NAME, RANDOM_NAME
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import BOARDS, CONFIGS, Config
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.check.answers import Answer
 from ringrift.train.check.case_jobs import BATCH_SIZE, CaseJobs

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from ringrift.builtin import get_model_path
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import PROGRESS_INTERVAL_S, JobContext, derive_seed
 from ringrift.train.base.gpus import assigned_gpus
 from ringrift.train.base.header import has_lookahead

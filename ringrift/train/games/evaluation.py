@@ -4,9 +4,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ringrift import builtin
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.games.match import Match, play_games, play_match

@@ -9,13 +9,13 @@ from numpy.typing import NDArray
 
 from ringrift.builtin import ladder
 from ringrift.engine.baselines import BASELINES, Baseline, find_baseline
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config, EngineError, quote_truncated
 from ringrift.engine.kernels import list_choices, new_scratch, write_planes
 from ringrift.engine.kernels.encoding import write_actions
 from ringrift.engine.notation import get_board_name
 from ringrift.engine.rng import Rng
 from ringrift.engine.state import Moves, Row, Tables
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.search import kernels, rollouts
 from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_scratch

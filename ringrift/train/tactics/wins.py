@@ -8,13 +8,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.compiler.by_address import pin
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.moves import KIND_MASK, PLACE, SWAP_SIDES, encode
 from ringrift.engine.notation import get_board_name
 from ringrift.engine.state import PHASE, PLACE_PLANES, RING_PLACEMENT, Row, Tables
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.data.replay import Referee
 from ringrift.train.lookahead import features
 from ringrift.train.tactics.walk import (

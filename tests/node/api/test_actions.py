@@ -7,19 +7,19 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
-from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
-from ringrift.node.raft.replica import CommitResult, NotLeaderError
-from ringrift.node.state import commands as c
-from ringrift.node.state.commands import Command
-from ringrift.node.state.formats import (
+from ringrift.cluster.pipeline.cluster.devices import LARGE_MODEL_BYTES
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.formats import (
     NEWEST,
     PANELS,
 )
-from ringrift.node.state.models import Imported
-from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
+from ringrift.cluster.state.models import Imported
+from ringrift.cluster.state.work import EvaluationWork, SelfplayWork, TrainingWork
+from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
+from ringrift.node.net.access import RequestError
+from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.settings.schema import Settings
 from ringrift.wire.actions import (
     ActionRequest,
@@ -49,7 +49,7 @@ from ringrift.wire.actions import (
 )
 from ringrift.wire.decoding import convert
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     SELFPLAY_DONE,
     Ledger,
     join_command,

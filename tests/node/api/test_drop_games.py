@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.training.training_jobs import count_new_samples, plan_training_job
+from ringrift.cluster.state import commands as c
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.training.training_jobs import count_new_samples, plan_training_job
-from ringrift.node.state import commands as c
 from ringrift.wire.actions import DropGames
+from tests.support.cluster.state.cluster import CONFIG, Ledger, sha, shard, training
 from tests.support.node.api.operator_actions import PROFILE, perform
-from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard, training
 
 
 @pytest.fixture

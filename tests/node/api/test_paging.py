@@ -7,16 +7,16 @@ import httpx
 import pytest
 
 from ringrift.client import AsyncClient, RefusedError
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.details import build_detail_routes
 from ringrift.node.api.routes import build_app, build_monitoring_routes
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime import json_parts
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.state import commands as c
 from ringrift.wire.views import ModelQuery, ModelsView
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.node.api.views import FakeViewCache, make_observation, make_status
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CONFIG, Ledger
 
 URL = "http://127.0.0.1:1"
 

@@ -6,14 +6,14 @@ import json
 import msgspec
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.member_state import SoftStateRecord
-from ringrift.node.state import commands as c
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import StatusView
+from tests.support.cluster.state.cluster import Ledger, make_abilities, make_boot
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import Ledger, make_abilities, make_boot
 
 NOW_S = 1_000
 GIB = 1 << 30

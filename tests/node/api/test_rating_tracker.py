@@ -11,16 +11,16 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.pipeline.models import ratings
+from ringrift.cluster.state import commands as c
 from ringrift.node.api import rating_tracker
 from ringrift.node.api.rating_tracker import READ_DURATION_S, RatingTracker
 from ringrift.node.model_list import load_model_list, save_model_list
-from ringrift.node.pipeline.models import ratings
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import commands as c
 from ringrift.settings.directory import NodePaths
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.views import ModelsView
-from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 T = TypeVar("T")

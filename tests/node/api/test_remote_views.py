@@ -4,11 +4,11 @@ import dataclasses
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.node_settings import list_changed_settings
 from ringrift.node.api.work_views import MAX_WORK_SHOWN, MIN_PENDING_SHOWN
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reports import ReceivedReport, build_job_reports
-from ringrift.node.state import commands as c
 from ringrift.settings import schema as s
 from ringrift.wire.job import EXPORT_UNIT
 from ringrift.wire.reports import BackupReport, NodeReport
@@ -21,8 +21,8 @@ from ringrift.wire.views import (
     LoopView,
     ProgressView,
 )
+from tests.support.cluster.state.cluster import Ledger, join_command, sha, training
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import Ledger, join_command, sha, training
 
 LOSSES = ProgressView(5, 10, "rows", 2.0, 0.5, {"policy_loss": 2.5})
 

@@ -6,16 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.pipeline.training.training_jobs import plan_training_job
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Refused
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training.training_jobs import plan_training_job
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Refused
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import SetChampion
-from tests.support.node.api.operator_actions import PROFILE, perform
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
     CONFIG,
     Ledger,
@@ -24,6 +23,7 @@ from tests.support.node.state.cluster import (
     training,
     win_promotion,
 )
+from tests.support.node.api.operator_actions import PROFILE, perform
 
 
 @pytest.fixture

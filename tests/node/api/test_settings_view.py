@@ -1,11 +1,11 @@
 """Descriptions, bounds and change history in the settings view."""
 
+from ringrift.cluster.pipeline import shared
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.settings import build_settings_view
-from ringrift.node.pipeline import shared
-from ringrift.node.state import commands as c
 from ringrift.settings.schema import Settings
 from ringrift.wire.views import SettingView
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 PROFILE = Settings(profile="test")
 

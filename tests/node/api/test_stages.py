@@ -1,10 +1,10 @@
 """States and reasons of pipeline stages."""
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.stages import FETCH_UNIT
-from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 
 def get_stage(

@@ -9,6 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.cluster.state.commands import SetConfigMode
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.cache import POLL_INTERVAL_S, ViewCache
 from ringrift.node.api.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
 from ringrift.node.api.views import ProcessInfo
@@ -16,14 +18,12 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.commands import SetConfigMode
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.peer import SoftState
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import Ledger, join_command
 from tests.support.node.api.views import FakeHistory
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 
 PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)

@@ -7,18 +7,18 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
+from ringrift.cluster.pipeline.models.ratings import (
+    RegistrySnapshot,
+    build_models_view,
+    snapshot_registry,
+)
+from ringrift.cluster.pipeline.selfplay.allocation import Shares
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.metrics import StatusCollector
 from ringrift.node.api.views import assess_node_health
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.member_state import SoftStateRecord
-from ringrift.node.pipeline.models.ratings import (
-    RegistrySnapshot,
-    build_models_view,
-    snapshot_registry,
-)
-from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.state import commands as c
 from ringrift.present.live_view import format_new_model
 from ringrift.present.model_index import NO_MODELS
 from ringrift.settings.schema import PipelineSettings
@@ -26,8 +26,15 @@ from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.views import FilesAtRiskView, GpuView, LoopView, ProgressView, StatusView
+from tests.support.cluster.state.cluster import (
+    CONFIG,
+    SELFPLAY_DONE,
+    Ledger,
+    make_boot,
+    sha,
+    training,
+)
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, training
 
 
 def make_loop(name: str, healthy: bool | None, reason: str = "running") -> LoopView:

@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state.work import EqualTime, EvaluationWork, PanelTask, SelfplayOutcome
 from ringrift.node.api.work_views import build_work_detail, summarize_work
-from ringrift.node.state.work import EqualTime, EvaluationWork, PanelTask, SelfplayOutcome
+from tests.support.cluster.state.cluster import Ledger, sha, training
 from tests.support.node.api.views import make_observation
-from tests.support.node.state.cluster import Ledger, sha, training
 
 MATCH = EvaluationWork(sha(1), sha(2), 10, 8)
 TASK = PanelTask(91, 0, "ab" * 16, tuple(range(20)))

@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.cluster.departures import MemberExpiry
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Done, Refused
 from ringrift.node.api.tokens import build_tokens_view
 from ringrift.node.net.access import RequestError, authorize_proposal
-from ringrift.node.pipeline.cluster.departures import MemberExpiry
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done, Refused
 from ringrift.wire.actions import CreateToken, RevokeToken
+from tests.support.cluster.state.cluster import Ledger, join_command, sha
 from tests.support.node.api.operator_actions import TOKEN, perform
-from tests.support.node.state.cluster import Ledger, join_command, sha
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_only_absent_ephemeral_members_expire(ledger):
 
 
 def test_departed_members_make_room_for_new_members(ledger, bounds):
-    bounds("ringrift.node.state.members", MAX_MEMBERS=3)
+    bounds("ringrift.cluster.state.members", MAX_MEMBERS=3)
     perform(ledger, WORKER_TOKEN)
     for number in range(1, 10):
         assert isinstance(admit(ledger, number), Done)

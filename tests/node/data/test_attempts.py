@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.history import History
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import ClusterState
-from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger
+from tests.support.cluster.state.cluster import SELFPLAY_DONE, Ledger
 
 
 @pytest.fixture

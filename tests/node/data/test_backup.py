@@ -8,6 +8,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.data.backup.fallback import LOOP_NAME
 from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import RECEIPT_FILE, DestinationLostError
@@ -17,18 +20,15 @@ from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.placement import RetentionPolicy, select_for_deletion
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.services.backups import Backups
 from ringrift.node.services.transfers import Transfers
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.workspace import BlobLostError
 from ringrift.wire.backup import BackupRequest
 from ringrift.wire.peer import SoftState
+from tests.support.cluster.state.cluster import join_command
 from tests.support.node.context import fake_context
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
-from tests.support.node.state.cluster import join_command
 
 
 @pytest.fixture

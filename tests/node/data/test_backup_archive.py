@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.base.clock import ThreadRunner
+from ringrift.cluster.state.commands import ReportFiles
 from ringrift.node.data.backup import catalog, folder, inventory, prune
 from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.prune import prune_files
@@ -18,7 +19,6 @@ from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle.recovery import inspect_log
-from ringrift.node.state.commands import ReportFiles
 from ringrift.settings.directory import NodePaths
 from tests.support.node.data.backup_site import MeteredStore, Site, cli, damage, is_intact
 from tests.support.node.data.blob_cluster import put_blob

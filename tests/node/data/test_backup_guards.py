@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.data.backup import policy
 from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.folder import FolderStore
@@ -15,9 +16,8 @@ from ringrift.node.data.backup.receipt import read_receipt
 from ringrift.node.data.backup.repository import Repository, file_name, parse_file_name
 from ringrift.node.data.backup.store import BackupError, ObjectCorruptError, ObjectMissingError
 from ringrift.node.data.backup.writer import MAX_CAPTURES, MAX_CONSECUTIVE_FAILURES
-from ringrift.node.state import commands as c
+from tests.support.cluster.state.cluster import sha
 from tests.support.node.data.backup_site import Site, damage, is_intact
-from tests.support.node.state.cluster import sha
 
 
 @pytest.fixture

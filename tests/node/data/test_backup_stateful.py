@@ -18,6 +18,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 from trio.testing import MockClock
 
+from ringrift.cluster.pipeline.shared import effective_section
+from ringrift.cluster.pipeline.training import retirement
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.backup.catalog import Catalog
@@ -27,20 +32,15 @@ from ringrift.node.data.backup.store import ObjectCorruptError
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.restore import RestoreOptions, commit, plan_restore, restore_files
-from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.pipeline.training import retirement
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish_locally
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
 from tests.support.node.data.replication import confirm_all
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 pytestmark = pytest.mark.extended
 

@@ -11,6 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.models import Verdict
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.placement import (
     MIN_RETENTION_S,
@@ -20,14 +23,9 @@ from ringrift.node.data.placement import (
 )
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from ringrift.node.state.models import Verdict
 from ringrift.node.worker.workspace import publish_locally
 from tests.support.blocking import run_inline
-from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.data.replication import EMPTY, Fleet, confirm_all
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     Ledger,
     join_command,
@@ -35,6 +33,8 @@ from tests.support.node.state.cluster import (
     make_boot,
     sha,
 )
+from tests.support.node.data.blob_cluster import put_blob, random_content
+from tests.support.node.data.replication import EMPTY, Fleet, confirm_all
 from tests.support.node.virtual_clock import VirtualClock
 
 REJECTED = Verdict("rejected", None, (), "weak")

@@ -10,16 +10,16 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.keeper import Keeper, KeeperClient
 from ringrift.node.data.replication import Replication
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import sha
 from tests.support.node.data.replication import Fleet
-from tests.support.node.state.cluster import sha
 from tests.support.node.virtual_clock import VirtualClock
 
 SCHEDULES = 2_000

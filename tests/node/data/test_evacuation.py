@@ -8,6 +8,8 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.push import rank_upload_targets
@@ -16,12 +18,10 @@ from ringrift.node.data.replication import Replication
 from ringrift.node.data.stranded import StrandedData, StrandedReporter, read_report
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import sha, shard
 from tests.support.node.data.blob_cluster import put_blob
 from tests.support.node.data.replication import Fleet, confirm_all
-from tests.support.node.state.cluster import sha, shard
 from tests.support.node.virtual_clock import VirtualClock
 
 GRACE_S = 30.0

@@ -9,9 +9,9 @@ import trio
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ringrift.cluster.state.members import Reach
 from ringrift.node.data.blobs import BlobError, BlobWriter
 from ringrift.node.data.fetch import MAX_CONCURRENT_FETCHES, RETRY_WINDOW_S, Fetcher
-from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
 from tests.support.node.data.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
 from tests.support.node.net.authority import Certificates

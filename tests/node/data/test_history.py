@@ -9,8 +9,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from ringrift.cluster.state.results import Applied, Done
 from ringrift.node.data.history import History, event_name, open_history
-from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import AnyEvent, LoopFailed, ShardRegistered, WorkQueued
 from ringrift.wire.raft import Entry
 from ringrift.wire.views import EventView

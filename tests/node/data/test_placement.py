@@ -2,6 +2,7 @@
 
 import pytest
 
+from ringrift.cluster.state.files import NeededFile
 from ringrift.node.data.placement import (
     MAX_HOLDERS,
     MIN_RETENTION_S,
@@ -11,8 +12,7 @@ from ringrift.node.data.placement import (
     StoredFile,
     select_for_deletion,
 )
-from ringrift.node.state.files import NeededFile
-from tests.support.node.state.cluster import ledger_with_nodes, sha
+from tests.support.cluster.state.cluster import ledger_with_nodes, sha
 
 
 def scan(*holders: str, local=frozenset()) -> ReplicaScan:

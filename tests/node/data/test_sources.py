@@ -6,6 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
 from ringrift.node.data.transfer import (
     FETCH_BACKOFF,
     MAX_MISS_RECORDS,
@@ -14,11 +17,8 @@ from ringrift.node.data.transfer import (
     SourceSelector,
     locate_blob,
 )
-from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     ALL_KINDS,
     Ledger,
     make_abilities,

@@ -6,13 +6,13 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.data.placement import RetentionPolicy, StoredFile, select_for_deletion
 from ringrift.node.data.thinning import MIN_THINNED_BYTES, order_for_thinning
-from ringrift.node.state import commands as c
 from ringrift.wire.actions import SetChampion
+from tests.support.cluster.state.cluster import CONFIG, Ledger, sha
 from tests.support.node.api.operator_actions import perform
-from tests.support.node.state.cluster import CONFIG, Ledger, sha
 
 
 def promote_many(count: int, size: int = 1_000) -> tuple[Ledger, list[str]]:

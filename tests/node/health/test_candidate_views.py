@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.models import Verdict
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.health.candidates import BUDGET_CHECK_INTERVAL_S, BudgetTracker
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.models import Verdict
-from ringrift.node.state.work import EvaluationWork
 from ringrift.present.status_report import format_screen
 from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
+from tests.support.cluster.state.cluster import CONFIG, Ledger, match, sha, win_promotion
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, win_promotion
 
 MATCH = EvaluationWork(sha(11), sha(10), 20, 8)
 

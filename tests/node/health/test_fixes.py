@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 import ringrift
 from ringrift.cli.main import build_parser
-from ringrift.node.state.members import Reach
+from ringrift.cluster.state.members import Reach
 from ringrift.present.problems import format_problem
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import Place

@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.net.access import RequestError
-from ringrift.node.state.formats import NEWEST
 from ringrift.wire import reports as r
 from ringrift.wire.fleet import (
     MAX_INSTANCES,

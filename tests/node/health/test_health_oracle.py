@@ -10,17 +10,16 @@ from dataclasses import dataclass, field
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Claimed
+from ringrift.cluster.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.score import score_cluster_health
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Claimed
-from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.present.problems import summarize_health
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
 from tests.support import dashboard
-from tests.support.node.health.observations import observed
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     SELFPLAY,
     SELFPLAY_DONE,
@@ -32,6 +31,7 @@ from tests.support.node.state.cluster import (
     training,
     training_outcome,
 )
+from tests.support.node.health.observations import observed
 
 pytestmark = pytest.mark.extended
 

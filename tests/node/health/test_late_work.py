@@ -4,18 +4,18 @@ import dataclasses
 
 import pytest
 
+from ringrift.cluster.pipeline.selfplay.allocation import Shares
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.models import Verdict
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.state import commands as c
-from ringrift.node.state.models import Verdict
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
+from tests.support.cluster.pipeline.toy_learner import ToyLearner
+from tests.support.cluster.state.cluster import CONFIG, Ledger, sha, training
 from tests.support.node.health.observations import cluster, observed
-from tests.support.node.pipeline.toy_learner import ToyLearner
-from tests.support.node.state.cluster import CONFIG, Ledger, sha, training
 
 TRAINING_STALLED, EVALUATION_STALLED = (
     f"training is stalled for {CONFIG}",

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cli import health as command
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Member, Reach
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.host import cpu_percent
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.health.scan import Scan
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Member, Reach
-from ringrift.node.state.state import ClusterState
 from ringrift.present.problems import summarize_health
 from ringrift.present.status_summary import format_summary
 from ringrift.tui.panels.configs import STAGES, get_stage_age

@@ -5,17 +5,17 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Abilities
+from ringrift.cluster.state.models import Verdict
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.health.scan import Scan
 from ringrift.node.membership.swim import MemberStatus
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Abilities
-from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
+from tests.support.cluster.state.cluster import CONFIG, Ledger, make_boot, sha, training
 from tests.support.node.health.observations import cluster, observed
-from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, training
 
 HOUR_MS = 3_600_000
 TAKEOVER = "other nodes take over its work where they can"

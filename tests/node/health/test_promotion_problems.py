@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
+from ringrift.cluster.pipeline.evaluation.speeds import MEMORY_MS
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.detectors import slow_evaluators
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.score import score_cluster_health
-from ringrift.node.pipeline.evaluation.speeds import MEMORY_MS
-from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import CONFIG
 from tests.support.node.health.observations import observed
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CONFIG
 
 
 def create_cluster(size: int = 3, **promotion) -> PanelCluster:

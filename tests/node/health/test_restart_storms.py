@@ -11,13 +11,13 @@ from collections import Counter
 
 import pytest
 
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state.work import Kind
 from ringrift.node.health.resilience import MemoryPressure
 from ringrift.node.lifecycle.restarts import RestartTracker, Start
 from ringrift.node.lifecycle.sentinel import PROBE_INTERVAL_S
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.sim.network import EventQueue
-from ringrift.node.state.work import Kind
 from ringrift.node.worker.admission import choose_kinds, decide_admission
 from ringrift.node.worker.worker import JOB_BACKOFF
 from ringrift.settings.schema import NodeSettings

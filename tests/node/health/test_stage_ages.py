@@ -2,11 +2,11 @@
 
 import dataclasses
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.stages import EXPORT_UNIT, FETCH_UNIT, compute_stage_ages
-from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView, StageAgeView
+from tests.support.cluster.state.cluster import CONFIG, Ledger, sha, training
 from tests.support.node.health.observations import observed
-from tests.support.node.state.cluster import CONFIG, Ledger, sha, training
 
 ENDED = {"NEW_GAMES_AVAILABLE": 9_000, "TRAINING_COMPLETED": 4_000, "PROMOTION_REJECTED": 7_000}
 

@@ -5,8 +5,8 @@ from datetime import datetime
 
 import pytest
 
+from ringrift.cluster.state.members import Reach
 from ringrift.node.membership.tailscale import parse_tailscale_status
-from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
 from tests.support.node.health.monitor import NODES, Monitor
 

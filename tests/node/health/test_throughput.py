@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.throughput import RATE_WINDOW_MS
-from ringrift.node.state import commands as c
+from tests.support.cluster.state.cluster import Ledger, shard
 from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import Ledger, shard
 
 
 def list_rates(ledger: Ledger, after_s: float = 0.0) -> list[float | None]:

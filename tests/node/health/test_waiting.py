@@ -10,14 +10,14 @@ import pytest
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.work import EvaluationWork, Kind, Needs
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import CHECKS, PREEMPTIBLE_KIND, QueueExplainer
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.work import EvaluationWork, Kind, Needs
 from ringrift.node.worker.admission import Admission, Slots, decide_admission
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.node.worker.worker import Worker
@@ -26,8 +26,7 @@ from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import WaitReasonView
 from ringrift.wire.work_kinds import WORK_KINDS
-from tests.support.node.api.views import make_observation, make_status
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     SELFPLAY,
     Ledger,
@@ -36,6 +35,7 @@ from tests.support.node.state.cluster import (
     sha,
     training,
 )
+from tests.support.node.api.views import make_observation, make_status
 from tests.support.node.virtual_clock import VirtualClock
 
 OTHER_CONFIG = "square8_2p"

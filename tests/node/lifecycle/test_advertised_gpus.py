@@ -12,9 +12,9 @@ from trio.testing import MockClock
 
 from ringrift.node.lifecycle.member import find_gpu_model
 from ringrift.train.base.nvml import GpuReading
+from tests.support.cluster.state.cluster import join_command
 from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.process import PROFILE, NodeProcess, games
-from tests.support.node.state.cluster import join_command
 from tests.support.processes import open_process
 from tests.support.waiting import DEADLINE_S
 

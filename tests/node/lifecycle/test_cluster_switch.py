@@ -31,6 +31,7 @@ from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken
+from tests.support.cluster.state.cluster import Ledger, apply_random_commands
 from tests.support.node.lifecycle.recovery_site import (
     LATER,
     NEW,
@@ -39,7 +40,6 @@ from tests.support.node.lifecycle.recovery_site import (
     simulate_start,
 )
 from tests.support.node.raft.storage import make_disk
-from tests.support.node.state.cluster import Ledger, apply_random_commands
 from tests.support.power_loss import CRASHES, track_power_loss
 
 

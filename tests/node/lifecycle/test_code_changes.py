@@ -7,11 +7,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.cluster.state import formats
 from ringrift.node.lifecycle import self_test
 from ringrift.node.lifecycle.environment.installation import Fingerprint, InstallationMonitor
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import formats
 from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock
 

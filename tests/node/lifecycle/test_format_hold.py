@@ -7,8 +7,8 @@ import trio
 import trio.testing
 
 from ringrift.base.clock import SystemClock
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.lifecycle.format_hold import POLL_INTERVAL_S, FormatHold
-from ringrift.node.state.formats import NEWEST
 from tests.support.blocking import run_inline
 
 

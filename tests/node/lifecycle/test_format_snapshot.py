@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.state.commands import JoinMember, RaiseFormat
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
-from ringrift.node.state.commands import JoinMember, RaiseFormat
-from ringrift.node.state.formats import NEWEST
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import Ledger, make_boot
+from tests.support.cluster.state.cluster import Ledger, make_boot
 
 pytestmark = pytest.mark.compatibility
 

@@ -15,6 +15,8 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Done
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle.create import (
@@ -29,8 +31,6 @@ from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done
 from ringrift.settings.directory import Identity, NodePaths, PathError
 from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, Place, Token

@@ -5,14 +5,14 @@ from typing import cast
 
 import pytest
 
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.cluster.state.commands import OpenSession
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.raft.voter_core import NOOP_COMMAND
-from ringrift.node.state.commands import OpenSession
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry
 from tests.support.node.virtual_clock import VirtualClock
 

@@ -9,16 +9,16 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import MARK_EVERY, MAX_MARKS, ClusterState
 from ringrift.node.lifecycle.role_change import StateDivergence
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import MARK_EVERY, MAX_MARKS, ClusterState
 from ringrift.wire.peer import SoftState
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
 
@@ -122,7 +122,7 @@ async def test_diverged_observer_restarts(
 
 
 def test_only_recent_digests_are_kept(bounds: ConstantPatcher) -> None:
-    bounds("ringrift.node.state.state", MARK_EVERY=10)
+    bounds("ringrift.cluster.state.state", MARK_EVERY=10)
     ledger = Ledger.bootstrap()
     while ledger.state.index < (MAX_MARKS + 2) * 10:
         ledger.do(c.SetConfigMode(config="square8_2p", mode="active", by="n"))

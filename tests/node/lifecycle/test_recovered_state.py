@@ -7,6 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.recovery import (
     INDEX_GAP,
     InitialVoter,
@@ -14,12 +17,9 @@ from ringrift.node.lifecycle.recovery import (
     build_initial_entry,
     prepare_recovered_state,
 )
-from ringrift.node.state import commands as c
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
+from tests.support.cluster.state.cluster import Ledger, apply_random_commands, join_command, sha
 from tests.support.node.lifecycle.recovery_site import NEW, OLD, StoppedCluster
-from tests.support.node.state.cluster import Ledger, apply_random_commands, join_command, sha
 from tests.support.replacing import ConstantPatcher
 
 ME = InitialVoter("n", "n", None)
@@ -130,7 +130,7 @@ def test_recovering_node_replaces_revoked_member_in_full_cluster(
 ) -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
-    bounds("ringrift.node.state.members", MAX_MEMBERS=2)
+    bounds("ringrift.cluster.state.members", MAX_MEMBERS=2)
     new = InitialVoter("new", "new", None)
     with pytest.raises(RecoveryError, match="2 members"):
         prepare_recovered_state(ledger.state, new, OLD, NEW, "operator recover", 1)

@@ -10,15 +10,15 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.role_change import RoleChange, desired_identity, prepare_next_boot
 from ringrift.node.raft import storage
 from ringrift.node.raft.replica import NotLeaderError, Replica
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CLUSTER_ID, Ledger, join_command
+from tests.support.cluster.state.cluster import CLUSTER_ID, Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 
 

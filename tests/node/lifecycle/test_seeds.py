@@ -11,7 +11,7 @@ from ringrift.settings.directory import Identity, NodePaths
 from ringrift.settings.location.join_addresses import load_join_addresses, save_join_address
 from ringrift.wire.join import Place
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import CLUSTER_ID, Ledger
+from tests.support.cluster.state.cluster import CLUSTER_ID, Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 SAVED = {"a": (Place("a", 1),)}

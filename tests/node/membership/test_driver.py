@@ -10,12 +10,12 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.state.members import Member, Reach
 from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import GossipMessage
+from tests.support.cluster.state.cluster import make_boot
 from tests.support.node.membership.gossip import SOFT, TIMING
-from tests.support.node.state.cluster import make_boot
 from tests.support.node.virtual_clock import VirtualClock
 
 VOTERS = ("v1", "v2", "v3")

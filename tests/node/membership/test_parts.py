@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.cluster.state.members import Member, Reach
 from ringrift.node.membership.member_state import (
     BroadcastQueue,
     Peer,
@@ -12,9 +13,8 @@ from ringrift.node.membership.member_state import (
     build_peer_table,
 )
 from ringrift.node.membership.timing import SyncSchedule, Timers, classify_partition
-from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import SoftState, SoftStateUpdate
-from tests.support.node.state.cluster import make_boot
+from tests.support.cluster.state.cluster import make_boot
 
 TABLE = {
     "v1": Peer(is_voter=True),

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import authorize_request
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.certificates import Subject
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 
 def key(name: str) -> str:

@@ -9,6 +9,9 @@ import msgspec
 import pytest
 import trio
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.results import Refused
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import joining
@@ -18,14 +21,11 @@ from ringrift.node.net.join_queue import JoinQueue, PendingJoin
 from ringrift.node.net.pairing import PairingHandler, build_pairing_routes
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from ringrift.node.state.results import Refused
 from ringrift.wire import certificates, pairing
 from ringrift.wire.join import MAX_JOIN_BYTES, JoinRequest, Place, ReissueRequest, hash_secret
+from tests.support.cluster.state.admission import make_closed_cluster
+from tests.support.cluster.state.cluster import make_boot, sha
 from tests.support.node.net.authority import NOW
-from tests.support.node.state.admission import make_closed_cluster
-from tests.support.node.state.cluster import make_boot, sha
 
 SECRET = sha(77)
 UNKNOWN_SECRET = sha(78)

@@ -7,15 +7,15 @@ import pytest
 import trio
 from trio.testing import MockClock, memory_stream_pair
 
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.cluster.state.commands import Command, CommandError, OpenSession, SetConfigMode
+from ringrift.cluster.state.results import Done
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnknownError
-from ringrift.node.state.commands import Command, CommandError, OpenSession, SetConfigMode
-from ringrift.node.state.results import Done
 from ringrift.wire import peer as p
-from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 PAUSE = SetConfigMode(config=CONFIG, mode="paused", by="n")

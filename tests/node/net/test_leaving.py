@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.leaving import LeaveContext, plan_leave
-from ringrift.node.state import commands as c
 from ringrift.wire.views import FilesAtRiskView
 from tests.support.node.health.monitor import Monitor
 

@@ -15,6 +15,7 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Entry
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.node.fake_replica import FakeReplica
 from tests.support.node.net.stream_network import (
     CLUSTER,
@@ -25,7 +26,6 @@ from tests.support.node.net.stream_network import (
     open_stream_network,
     sample_entries,
 )
-from tests.support.node.state.cluster import CLUSTER_ID
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ObjectPatcher
 

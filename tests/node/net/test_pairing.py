@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from ringrift.base.errors import UserError
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.join_requests import list_join_requests
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.reports import ReceivedReport
@@ -19,7 +20,6 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.join_queue import MAX_REQUESTS_PER_ADDRESS
 from ringrift.node.net.joining import MAX_JOINS_PER_MINUTE
 from ringrift.node.net.pairing import PairingHandler, build_pairing_routes
-from ringrift.node.state import commands as c
 from ringrift.ops import cluster_setup, pairing
 from ringrift.wire import certificates
 from ringrift.wire import pairing as p

@@ -17,8 +17,8 @@ from hypercorn.config import Config
 from structlog.testing import LogCapture
 
 from ringrift.client import Remote
+from ringrift.cluster.state import commands as c
 from ringrift.node.net.link import MAX_FRAME_BYTES, encode_frame
-from ringrift.node.state import commands as c
 from ringrift.wire import certificates as pki
 from ringrift.wire import peer as p
 from ringrift.wire.actions import CreateToken, SetConfigMode, SetNodeMode

@@ -9,22 +9,22 @@ import pytest
 import trio
 from trio.testing import MockClock, memory_stream_pair
 
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.cluster.state import commands as c
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address, ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import Replica
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state import commands as c
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock
 
 pytestmark = pytest.mark.usefixtures("newest_format")

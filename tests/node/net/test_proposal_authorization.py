@@ -4,9 +4,9 @@ from functools import partial
 
 import pytest
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.state import commands as c
-from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, join_command
+from tests.support.cluster.state.cluster import SELFPLAY_DONE, Ledger, join_command
 
 
 def make_cluster() -> tuple[Ledger, int, int]:

@@ -14,12 +14,12 @@ import trio
 
 from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.client import tls_context
+from ringrift.cluster.circuits import CircuitBreakers
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.credentials import send_peer_request
 from ringrift.node.net.tls import TlsDialer
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy

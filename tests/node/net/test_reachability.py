@@ -14,10 +14,10 @@ from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
+from tests.support.cluster.state.cluster import ledger_with_nodes
 from tests.support.node.net.mesh_network import MeshNetwork
 from tests.support.node.process import games
 from tests.support.node.process_cluster import cluster, ringrift
-from tests.support.node.state.cluster import ledger_with_nodes
 from tests.support.waiting import DEADLINE_S
 
 

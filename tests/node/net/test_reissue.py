@@ -13,12 +13,12 @@ import trio
 
 from ringrift.base.clock import SystemClock
 from ringrift.client import AsyncClient, Remote
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.quorum import diagnose_consensus
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.reissue import ReissueHandler
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, ReissueRequest, Token, write_token

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.results import Done
 from ringrift.node.net.mesh import choose_relays
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from ringrift.node.state.results import Done
 from ringrift.wire.join import Place
-from tests.support.node.state.cluster import Ledger, make_boot
+from tests.support.cluster.state.cluster import Ledger, make_boot
 
 OPEN = Reach(addresses=(Place("10.0.0.1", 8775),))
 

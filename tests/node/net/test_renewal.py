@@ -12,17 +12,18 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateRenewer, RenewalError, send_peer_request
 from ringrift.node.net.mesh import Address
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.join import RenewReply, RenewRequest
 from ringrift.wire.problems import kinds
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import Ledger, make_boot
 from tests.support.node.net.authority import NOW
 from tests.support.node.net.peer_server import (
     ClientIdentity,
@@ -30,7 +31,6 @@ from tests.support.node.net.peer_server import (
     reserve_closed_port,
     run_peer_server,
 )
-from tests.support.node.state.cluster import Ledger, make_boot
 from tests.support.node.virtual_clock import VirtualClock
 
 pytestmark = pytest.mark.usefixtures("newest_format")

@@ -12,8 +12,8 @@ from ringrift.node.api.routes import build_app
 from ringrift.node.net import access
 from ringrift.node.net.access import Access, ApiRoute, RequestError
 from ringrift.wire.certificates import Subject
-from tests.support.node.state.admission import make_closed_cluster
-from tests.support.node.state.cluster import sha
+from tests.support.cluster.state.admission import make_closed_cluster
+from tests.support.cluster.state.cluster import sha
 from tests.support.node.virtual_clock import VirtualClock
 
 VOTER = Subject("n", sha(500))

@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.raft.autopilot import LeadershipTransfer, VoterChange, plan_voter_change
-from ringrift.node.state import commands as c
 from ringrift.wire.raft import MAX_VOTERS, Entry
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 NAMES = tuple(f"v{number}" for number in range(9))
 

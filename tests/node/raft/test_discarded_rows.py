@@ -1,8 +1,8 @@
 """Incremental freeing of a state that a snapshot replaced."""
 
+from ringrift.cluster.state.audit import AuditLine
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.replica import FREE_BATCH_ROWS, DiscardedRows
-from ringrift.node.state.audit import AuditLine
-from ringrift.node.state.state import ClusterState
 
 COUNT = 2 * FREE_BATCH_ROWS + 1
 

@@ -10,8 +10,8 @@ import pytest
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.extended

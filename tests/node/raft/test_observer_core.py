@@ -11,6 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.snapshot import SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.observer import (
     APPLY_BATCH_ENTRIES,
     AppliedBatch,
@@ -22,12 +25,9 @@ from ringrift.node.raft.replica import (
     FeedBehindError,
     ReplicaStoppedError,
 )
-from ringrift.node.state import commands as c
-from ringrift.node.state.snapshot import SnapshotError
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
+from tests.support.cluster.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
 from tests.support.node.virtual_clock import VirtualClock
 
 LEADER_TIMEOUT_S = 0.6

@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from ringrift.base.disk import DiskFullError
+from ringrift.cluster.state.commands import ChangeVoters, encode_command
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
     RECOVERY_BATCH_ENTRIES,
@@ -17,8 +18,8 @@ from ringrift.node.raft.storage import (
     recover_in_steps,
     write_vote,
 )
-from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.wire.raft import MAX_VOTERS, Entry, Voters
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.raft.storage import (
     VOTERS,
@@ -31,7 +32,6 @@ from tests.support.node.raft.storage import (
     recover,
     store_snapshot,
 )
-from tests.support.node.state.cluster import CLUSTER_ID
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 

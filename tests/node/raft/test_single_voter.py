@@ -14,6 +14,9 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.base.disk import Disk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Done, Queued, SessionOpened
+from ringrift.cluster.state.sessions import WINDOW
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.proposer import Proposer, SessionLostError
 from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
@@ -22,13 +25,10 @@ from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.services.replica import ReplicaRunner
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done, Queued, SessionOpened
-from ringrift.node.state.sessions import WINDOW
 from ringrift.settings.directory import NodePaths
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.context import fake_context
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
 

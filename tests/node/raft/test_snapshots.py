@@ -5,12 +5,12 @@ import zlib
 
 import pytest
 
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.raft import storage
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState
 from ringrift.node.raft.storage import VOTE_FILE, Vote, read_vote, write_vote
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.snapshot import SnapshotError
 
 
 def write_snapshot(disk: MemoryDisk, index: int, *chunks: bytes) -> None:

@@ -5,11 +5,12 @@ from collections.abc import Callable
 import pytest
 
 from ringrift.base.disk import DiskFullError
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import Storage, read_vote
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.snapshot import SnapshotError
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.raft.storage import (
     VOTERS,
@@ -21,7 +22,6 @@ from tests.support.node.raft.storage import (
     recover,
     store_snapshot,
 )
-from tests.support.node.state.cluster import CLUSTER_ID
 
 # Writing
 

@@ -15,13 +15,13 @@ from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from ringrift.base.disk import DiskFullError
+from ringrift.cluster.state.commands import ChangeVoters, NoOp, encode_command
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
-from ringrift.node.state.commands import ChangeVoters, NoOp, encode_command
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk, PowerCut
-from tests.support.node.state.cluster import CLUSTER_ID
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("newest_format")]
 

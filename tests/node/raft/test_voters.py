@@ -4,10 +4,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Queued
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Queued
 from ringrift.wire.raft import Append, Entry
 from tests.support.node.raft.voters import ADD, NAMES, cluster, open_session
 

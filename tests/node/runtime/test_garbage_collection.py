@@ -3,9 +3,9 @@
 import gc
 import weakref
 
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.runtime.garbage_collection import SLOW_COLLECTION_S, SurvivorFreezer
-from ringrift.node.state.formats import NEWEST
-from tests.support.node.state.cluster import Ledger
+from tests.support.cluster.state.cluster import Ledger
 
 
 class Process:

@@ -10,30 +10,30 @@ import trio
 from msgspec.structs import replace
 
 from ringrift import builtin
-from ringrift.node.api.references import read_builtin_model
-from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
-from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.models.initial_models import (
+from ringrift.cluster.pipeline.evaluation.candidates import CandidateLifecycle
+from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
+from ringrift.cluster.pipeline.models.initial_models import (
     list_configs_awaiting_builtin,
     list_configs_behind_builtin,
 )
-from ringrift.node.pipeline.models.parents import select_lineage
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
-from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.pipeline.models.parents import select_lineage
+from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import LOOKAHEAD_VERSION_2, NEWEST
+from ringrift.node.api.references import read_builtin_model
+from ringrift.node.net.access import RequestError
 from ringrift.node.services.builtin_models import BuiltinImporter
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_VERSION_2, NEWEST
 from ringrift.settings.profile import list_builtin_profiles, load_settings
 from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import GainView, TrendView
+from tests.support.cluster.state.cluster import CONFIG, Ledger, sha
 from tests.support.node.api.operator_actions import perform
 from tests.support.node.context import fake_context
 from tests.support.node.process import PROFILE, NodeProcess
-from tests.support.node.state.cluster import CONFIG, Ledger, sha
 
 OTHER = "square8_3p"
 SETTINGS = PipelineSettings(configs=(CONFIG, OTHER), initial_models="builtin")

@@ -13,10 +13,10 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.services.duplicates import DuplicateCheck
 from ringrift.settings.directory import NodePaths, start_next_boot, write_identity
 from ringrift.wire.problems.kinds import DUPLICATE_NODE
+from tests.support.cluster.state.cluster import Ledger
 from tests.support.node.context import fake_context
 from tests.support.node.health.monitor import Monitor
 from tests.support.node.health.observations import report_failure
-from tests.support.node.state.cluster import Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 

@@ -10,6 +10,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.evaluation import evidence
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.pipeline.training.retirement import compact_models
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.consensus import verify_promotion
 from ringrift.node.api.model_listing import select_models
 from ringrift.node.data.blobs import BlobStore
@@ -17,14 +24,7 @@ from ringrift.node.data.placement import ReplicaPlacement
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.net import credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
-from ringrift.node.pipeline.evaluation import evidence
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.training.retirement import compact_models
 from ringrift.node.services.evidence import Endorser, EvidenceWriter
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
 from ringrift.present.certification import describe_basis
 from ringrift.registry import ModelUnavailableError
 from ringrift.registry.evidence import load_archived_details, obtain_certificate
@@ -32,9 +32,9 @@ from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire import certificates
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import CLUSTER_ID, sha
 from tests.support.node.context import fake_context
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CLUSTER_ID, sha
 
 NOW = dt.datetime(2026, 6, 1, tzinfo=dt.UTC)
 ROOT = certificates.create_root(NOW)

@@ -6,17 +6,17 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from ringrift.cluster.circuits import FAILURES_PER_TIER, CircuitBreakers
+from ringrift.cluster.state import commands as c
 from ringrift.node.lifecycle.self_restart import may_restart
-from ringrift.node.runtime.circuits import FAILURES_PER_TIER, CircuitBreakers
 from ringrift.node.services import self_restart
-from ringrift.node.state import commands as c
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.worker import JOB_BACKOFF
 from ringrift.settings.directory import NodePaths
 from ringrift.train.base.nvml import GpuReading
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import SELFPLAY_DONE, Ledger
 from tests.support.node.context import fake_context
-from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger
 
 
 @pytest.fixture

@@ -5,12 +5,12 @@ import pickle
 import msgspec
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Done, Refused, SessionLost
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.history import Violation
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done, Refused, SessionLost
+from tests.support.cluster.state.cluster import CONFIG, SELFPLAY
 from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation, make_applied
-from tests.support.node.state.cluster import CONFIG, SELFPLAY
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 

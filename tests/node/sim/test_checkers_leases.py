@@ -2,10 +2,10 @@
 
 import pytest
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.sim.checkers.raft import LeaseChecker
-from ringrift.node.state import commands as c
+from tests.support.cluster.state.cluster import CONFIG, SELFPLAY
 from tests.support.node.sim.checkers import Cluster, expect_violation
-from tests.support.node.state.cluster import CONFIG, SELFPLAY
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 

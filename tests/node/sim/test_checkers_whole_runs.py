@@ -5,18 +5,18 @@ import random
 import msgspec
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import SessionLost
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationOutcome
 from ringrift.node.raft.ready import SnapshotMetadata
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import SessionLost
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationOutcome
-from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     SELFPLAY,
     Ledger,
     draw_random_command,
 )
+from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Applied, Claimed, Done, ShardKept
+from ringrift.cluster.state.work import EvaluationWork, Payload
 from ringrift.node.sim.checkers.rules import Rule
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Applied, Claimed, Done, ShardKept
-from ringrift.node.state.work import EvaluationWork, Payload
 from ringrift.wire.events import (
     AnyEvent,
     EvaluationCompleted,
@@ -18,8 +18,7 @@ from ringrift.wire.events import (
     WorkFailed,
     WorkReturned,
 )
-from tests.support.node.sim.checkers import Cluster, expect_violation, make_applied
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     SELFPLAY,
     SELFPLAY_DONE,
@@ -28,7 +27,8 @@ from tests.support.node.state.cluster import (
     training,
     training_outcome,
 )
-from tests.support.node.state.cluster import match as match_of
+from tests.support.cluster.state.cluster import match as match_of
+from tests.support.node.sim.checkers import Cluster, expect_violation, make_applied
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 

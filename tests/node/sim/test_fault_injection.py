@@ -4,11 +4,11 @@ import random
 
 import pytest
 
+from ringrift.cluster.state.commands import OpenSession, encode_command
 from ringrift.node.sim.clients import Propose, Request
 from ringrift.node.sim.faults import FAULT_PROBABILITIES, Fault, generate_fault_plan
 from ringrift.node.sim.machine import Machine
 from ringrift.node.sim.network import NetworkConditions, links_between_sides
-from ringrift.node.state.commands import OpenSession, encode_command
 from ringrift.wire.raft import NO_SESSION
 from tests.support.node.sim.faults import FaultHarness
 

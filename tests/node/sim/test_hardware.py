@@ -4,9 +4,9 @@ import math
 
 import pytest
 
+from ringrift.cluster.pipeline.selfplay import usage
+from ringrift.cluster.pipeline.training import training_jobs
 from ringrift.node.data.disk_budget import SELFPLAY_FLOOR_FACTOR, DiskBudget
-from ringrift.node.pipeline.selfplay import usage
-from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.sim.pipeline.hardware import host
 from ringrift.node.sim.pipeline.hardware.fleets import FLEETS, GB
 from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates

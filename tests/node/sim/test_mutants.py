@@ -7,16 +7,16 @@ from typing import get_args
 
 import pytest
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.faults import FAULT_PROBABILITIES
 from ringrift.node.sim.runner import run_seed
-from ringrift.node.state import commands as c
+from tests.support.cluster.state.cluster import CONFIG, SELFPLAY, SELFPLAY_DONE
 from tests.support.node.sim.checkers import Cluster, expect_violation
 from tests.support.node.sim.mutants import MUTANTS, RARE
 from tests.support.node.sim.mutation import PAGE
 from tests.support.node.sim.script import retrace
-from tests.support.node.state.cluster import CONFIG, SELFPLAY, SELFPLAY_DONE
 
 SCRIPTS = Path(__file__).parent / "scripts"
 NODES = 5

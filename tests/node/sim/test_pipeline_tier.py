@@ -9,12 +9,12 @@ from itertools import count, islice
 
 import pytest
 
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEASED
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, SCENARIOS, generate_plan
 from ringrift.node.sim.pipeline.progress import ProgressChecker
 from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.runner import run_seed
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEASED
 from tests.support.node.sim.mutation import PAGE
 from tests.support.node.sim.pipeline_mutants import PIPELINE_MUTANTS
 

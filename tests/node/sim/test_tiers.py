@@ -8,6 +8,7 @@ from unittest import mock
 
 import pytest
 
+from ringrift.cluster.state.formats import NEWEST, RELEASED
 from ringrift.node.raft.voter_core import VoterCore
 from ringrift.node.sim.checkers.work import WorkChecker
 from ringrift.node.sim.network import EventQueue
@@ -15,7 +16,6 @@ from ringrift.node.sim.runner import Summary, run_seed, run_seeds
 from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, Tier, choose_first_format
 from ringrift.node.sim.trace import Detail
 from ringrift.node.sim.workloads import Upgrader
-from ringrift.node.state.formats import NEWEST, RELEASED
 from ringrift.wire.events import FormatRaised
 from tests.support.replacing import ConstantPatcher
 

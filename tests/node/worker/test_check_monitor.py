@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import KNOWN_ANSWERS, NEWEST
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import KNOWN_ANSWERS, NEWEST
 from ringrift.node.worker import answer_check, check_monitor
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import CheckFailure, check_answers
@@ -18,7 +18,7 @@ from ringrift.node.worker.workspace import JobRecovery, Workspace
 from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.check import StageResult
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 
 NOISE = CheckFailure("noise", "wrong_answer")

@@ -11,14 +11,14 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.cluster.pipeline.selfplay.containment import count_blocked_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST, RESULT_CODES, require
 from ringrift.node.health.resilience import MemoryEmergency
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
-from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST, RESULT_CODES, require
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.attempt import Attempt, FinalCommand
 from ringrift.node.worker.worker import Worker
@@ -28,7 +28,7 @@ from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.peer import SoftState
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, make_abilities, make_boot
+from tests.support.cluster.state.cluster import SELFPLAY_DONE, Ledger, make_abilities, make_boot
 from tests.support.node.virtual_clock import VirtualClock
 
 BROKEN, HEALTHY = "hex8_2p", "square8_2p"

@@ -8,11 +8,11 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state.commands import RegisterShard
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.commands import RegisterShard
 from ringrift.node.worker.workspace import PROCESS_FILE, ProcessRecord
+from tests.support.cluster.state.cluster import shard, training
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.state.cluster import shard, training
 from tests.support.node.worker.harness import open_node
 from tests.support.waiting import sleep_until
 

@@ -13,13 +13,13 @@ import pytest
 import trio
 
 from ringrift.base.clock import SystemClock, ThreadRunner
+from ringrift.cluster.state.commands import Command, RegisterShard
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import LEARNING_CONTROLS, NEWEST, SHARD_QUALITY
+from ringrift.cluster.state.results import Refused, ShardKept
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.state.commands import Command, RegisterShard
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST, SHARD_QUALITY
-from ringrift.node.state.results import Refused, ShardKept
 from ringrift.node.worker.workspace import (
     OFFLINE_ITEM,
     PROCESS_FILE,

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.worker.kinds.base import JobError
 from ringrift.node.worker.model_switch import ModelSwitch
 from ringrift.wire.job import SelfplayJob, Weights
-from tests.support.node.state.cluster import Ledger
+from tests.support.cluster.state.cluster import Ledger
 
 
 async def test_job_switches_once_it_has_reported_a_model() -> None:

@@ -12,18 +12,18 @@ import pytest
 import trio
 
 from ringrift.base.clock import SystemClock, ThreadRunner
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Kind
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import commands as c
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Kind
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_offline_work
 from ringrift.node.worker.workspace import JobRecovery, Workspace
 from ringrift.settings.schema import PipelineSettings, WorkerSettings
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command, sha
 from tests.support.paths import FAKE_JOB, create_files
 from tests.support.waiting import sleep_until
 

@@ -15,7 +15,7 @@ from ringrift.node.worker.sample_cache import (
     scan_sample_caches,
 )
 from ringrift.wire.work_kinds import WORK_KINDS
-from tests.support.node.state.cluster import shard
+from tests.support.cluster.state.cluster import shard
 
 FILES = [
     CachedSamples("hex8_4p", "training", 1_000, 0),

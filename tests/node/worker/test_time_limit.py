@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.work import EvaluationWork
 from tests.support.node.worker.harness import open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until

@@ -9,10 +9,9 @@ import msgspec
 import pytest
 from msgspec.structs import asdict
 
-from ringrift.node.health.repairs import suggest_repair
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS, NEWEST
-from ringrift.node.state.work import (
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS, NEWEST
+from ringrift.cluster.state.work import (
     EqualTime,
     EvaluationOutcome,
     EvaluationWork,
@@ -27,6 +26,7 @@ from ringrift.node.state.work import (
     TrainingWork,
     TransferWork,
 )
+from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.worker.kinds import HANDLERS, get_handler, job_kind, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler

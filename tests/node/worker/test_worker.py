@@ -12,15 +12,15 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.commands import (
+from ringrift.cluster.state.commands import (
     CancelWork,
     ClaimWork,
     RegisterShard,
     SetNodeMode,
 )
-from ringrift.node.state.work import EvaluationWork
+from ringrift.cluster.state.work import EvaluationWork
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.worker.attempt import REGISTER_TIMEOUT_S
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS
@@ -29,8 +29,8 @@ from ringrift.node.worker.workspace import (
     ProcessRecord,
     fetch_without_peers,
 )
+from tests.support.cluster.state.cluster import join_command, sha, shard, training
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.state.cluster import join_command, sha, shard, training
 from tests.support.node.worker.harness import NODE, open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.node.runtime.circuits import BackoffPolicy
-from ringrift.node.state.commands import CompleteWork, FailWork, ReturnWork
-from ringrift.node.state.work import SelfplayOutcome
+from ringrift.cluster.circuits import BackoffPolicy
+from ringrift.cluster.state.commands import CompleteWork, FailWork, ReturnWork
+from ringrift.cluster.state.work import SelfplayOutcome
 from ringrift.node.worker.worker import UNHEALTHY_THRESHOLD
-from tests.support.node.state.cluster import training
+from tests.support.cluster.state.cluster import training
 from tests.support.node.worker.harness import open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until

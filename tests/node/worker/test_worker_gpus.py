@@ -6,7 +6,7 @@ import pytest
 
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
-from tests.support.node.state.cluster import training
+from tests.support.cluster.state.cluster import training
 from tests.support.node.worker import harness
 from tests.support.node.worker.harness import FAKE_JOB, open_node
 from tests.support.waiting import sleep_until

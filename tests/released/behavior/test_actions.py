@@ -2,9 +2,9 @@
 
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import IMPORTS, LOOKAHEAD_MODELS, LOOKAHEAD_VERSION_2
 from ringrift.node.net.access import RequestError
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import IMPORTS, LOOKAHEAD_MODELS, LOOKAHEAD_VERSION_2
 from ringrift.wire.actions import (
     AddTraining,
     ImportNetwork,
@@ -13,7 +13,7 @@ from tests.node.api.test_actions import (
     import_action,
     make_handler,
 )
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     Ledger,
     make_abilities,
     make_boot,

@@ -2,16 +2,16 @@
 
 from msgspec.structs import replace
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import PANELS
-from ringrift.node.state.results import (
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import PANELS
+from ringrift.cluster.state.results import (
     Refused,
 )
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork
-from tests.node.state.test_apply import refusal
-from tests.support.node.state.cluster import (
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork
+from tests.cluster.state.test_apply import refusal
+from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
     SELFPLAY_DONE,
     Ledger,

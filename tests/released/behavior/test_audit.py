@@ -1,10 +1,10 @@
 """Audit lines in older state formats."""
 
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS
+from ringrift.cluster.state.legacy_messages import render
+from ringrift.cluster.state.results import format_result_message
 from ringrift.node.api.routes import mark_truncation
-from ringrift.node.state.formats import LOOKAHEAD_MODELS
-from ringrift.node.state.legacy_messages import render
-from ringrift.node.state.results import format_result_message
-from tests.support.node.state.cluster import Ledger
+from tests.support.cluster.state.cluster import Ledger
 
 
 def test_truncated_audit_line_ends_at_a_whole_setting() -> None:

@@ -3,15 +3,15 @@
 import pytest
 
 from ringrift import builtin
+from ringrift.cluster.pipeline.models.initial_models import list_configs_awaiting_builtin
+from ringrift.cluster.state.formats import FINE_TUNING, LOOKAHEAD_VERSION_2
 from ringrift.engine.config import Config
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
-from ringrift.node.state.formats import FINE_TUNING, LOOKAHEAD_VERSION_2
 from ringrift.train.network import initial_network
 from ringrift.wire.actions import SetChampion
 from tests.node.services.test_builtin_models import SETTINGS, new_cluster
+from tests.support.cluster.state.cluster import CONFIG
 from tests.support.node.api.operator_actions import perform
-from tests.support.node.state.cluster import CONFIG
 from tests.support.train.damaged_models import save_model
 
 

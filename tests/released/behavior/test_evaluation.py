@@ -4,11 +4,11 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS
-from ringrift.node.state.work import EvaluationWork
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.stats.promotion import HEURISTIC, RANDOM
-from tests.node.pipeline.evaluation.test_evaluation import (
+from tests.cluster.pipeline.evaluation.test_evaluation import (
     PIPELINE,
     PROMOTION,
     STRONG,
@@ -17,8 +17,8 @@ from tests.node.pipeline.evaluation.test_evaluation import (
     opponents,
     verdicts,
 )
-from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from tests.support.node.state.cluster import (
+from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.cluster.state.cluster import (
     CONFIG,
     Ledger,
     sha,

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.state import formats
-from tests.support.node.state.cluster import Ledger
+from ringrift.cluster.state import formats
+from tests.support.cluster.state.cluster import Ledger
 
 
 @pytest.mark.parametrize(

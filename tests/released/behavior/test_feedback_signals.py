@@ -3,15 +3,15 @@
 import pytest
 from msgspec import UNSET
 
+from ringrift.cluster.state.formats import RESULT_CODES
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.state.formats import RESULT_CODES
-from tests.support.node.pipeline.feedback import (
+from tests.support.cluster.pipeline.feedback import (
     LOST_MATCH,
     REPETITIVE,
     FeedbackCluster,
 )
-from tests.support.node.state.cluster import join_command
+from tests.support.cluster.state.cluster import join_command
 
 
 def test_older_state_format_gets_no_new_job_options() -> None:

@@ -1,6 +1,6 @@
 """Replica tracking in older state formats."""
 
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     Ledger,
 )
 

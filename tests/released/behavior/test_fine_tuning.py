@@ -2,12 +2,12 @@
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.training.fine_tuning import (
+from ringrift.cluster.pipeline.training.fine_tuning import (
     MIN_GAMES,
 )
-from ringrift.node.state.formats import FINE_TUNING
-from tests.node.pipeline.training.test_fine_tuning import SETTINGS, play_until_training
-from tests.support.node.pipeline.seeding import SeedLedger
+from ringrift.cluster.state.formats import FINE_TUNING
+from tests.cluster.pipeline.training.test_fine_tuning import SETTINGS, play_until_training
+from tests.support.cluster.pipeline.seeding import SeedLedger
 
 
 def test_older_cluster_waits_but_gets_a_regular_job():

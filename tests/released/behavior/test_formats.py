@@ -7,16 +7,22 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state import state as cluster_state
+from ringrift.cluster.state.results import Done, Effect, Refused
+from ringrift.cluster.state.state import TRANSITIONS, ClusterState
+from ringrift.cluster.state.tables import LogPosition, Tables
 from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
 from ringrift.node.raft.autopilot import plan_format_upgrade
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state import state as cluster_state
-from ringrift.node.state.results import Done, Effect, Refused
-from ringrift.node.state.state import TRANSITIONS, ClusterState
-from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, join_command, make_boot
+from tests.support.cluster.state.cluster import (
+    CONFIG,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    make_boot,
+)
 
 VOTERS = ("n", "v", "w")
 NODES = (*VOTERS, "follower", "dead")

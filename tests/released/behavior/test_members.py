@@ -2,19 +2,19 @@
 
 import pytest
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Done
 from ringrift.wire.raft import Entry
-from tests.node.state.test_members import refusal
-from tests.support.node.state.admission import admit, create_token, make_closed_cluster
-from tests.support.node.state.cluster import make_boot, sha
+from tests.cluster.state.test_members import refusal
+from tests.support.cluster.state.admission import admit, create_token, make_closed_cluster
+from tests.support.cluster.state.cluster import make_boot, sha
 from tests.support.replacing import ConstantPatcher
 
 
 def test_format_upgrade_requires_support_from_every_node(
     bounds: ConstantPatcher,
 ) -> None:
-    bounds("ringrift.node.state.formats", NEWEST=1)
+    bounds("ringrift.cluster.state.formats", NEWEST=1)
     ledger = make_closed_cluster(1)
     admit(ledger, create_token(ledger, 2, "node"), "m", 502)
     ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(supports=1), key=sha(502)))
@@ -27,7 +27,7 @@ def test_format_upgrade_requires_support_from_every_node(
     with pytest.raises(c.CommandError, match="supports up to 1"):
         ledger.do(raised)
     assert ledger.state.digest() == before
-    bounds("ringrift.node.state.formats", NEWEST=2)
+    bounds("ringrift.cluster.state.formats", NEWEST=2)
     assert isinstance(ledger.do(raised), Done)
     assert ledger.state.parameters.current.format == 2
     assert "has format 2 already" in refusal(ledger.do(raised))

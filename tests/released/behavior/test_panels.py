@@ -2,13 +2,13 @@
 
 import pytest
 
-from ringrift.node.state.formats import INDEXED_OPENINGS, NEWEST, PANELS
+from ringrift.cluster.state.formats import INDEXED_OPENINGS, NEWEST, PANELS
 from ringrift.stats.panel.verdict import assess_evidence
 from ringrift.stats.sequential import (
     LARGE_GAIN_TEST,
 )
 from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
-from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.cluster.pipeline.panels import PanelCluster
 
 
 def test_panel_of_an_older_format_keeps_the_test_that_all_members_know() -> None:

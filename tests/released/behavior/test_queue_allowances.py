@@ -1,11 +1,11 @@
 """Queue allowances in older state formats."""
 
-from ringrift.node.pipeline.selfplay.containment import (
+from ringrift.cluster.pipeline.selfplay.containment import (
     compute_queue_allowances,
 )
-from ringrift.node.state.formats import LOOKAHEAD_MODELS
-from tests.node.pipeline.selfplay.test_queue_allowances import fail_items
-from tests.support.node.state.cluster import CONFIG, Ledger
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS
+from tests.cluster.pipeline.selfplay.test_queue_allowances import fail_items
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 
 
 def test_earlier_state_format_has_no_limits() -> None:

@@ -2,15 +2,15 @@
 
 from msgspec.structs import replace
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CHECKED_REPORTS
-from ringrift.node.state.table import MAX_STORED_INT
-from ringrift.node.state.work import EvaluationWork
-from tests.node.state.test_reports import start
-from tests.support.node.state.cluster import (
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import CHECKED_REPORTS
+from ringrift.cluster.state.table import MAX_STORED_INT
+from ringrift.cluster.state.work import EvaluationWork
+from tests.cluster.state.test_reports import start
+from tests.support.cluster.state.cluster import (
     match,
 )
-from tests.support.node.state.invalid_reports import (
+from tests.support.cluster.state.invalid_reports import (
     MODEL,
     start_attempt,
 )

@@ -1,12 +1,12 @@
 """Rollbacks in older state formats."""
 
-from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.cluster.state.formats import SAFE_OPERATIONS
 from tests.node.api.test_rollback import ROLLBACK, lineage, promote
-from tests.support.node.api.operator_actions import perform
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     Ledger,
 )
+from tests.support.node.api.operator_actions import perform
 
 
 def test_rollback_in_a_partly_upgraded_cluster_warns():

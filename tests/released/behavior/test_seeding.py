@@ -1,8 +1,8 @@
 """Model transfers in older state formats."""
 
-from ringrift.node.pipeline.models.seeding import find_waiting_configs
-from ringrift.node.state.formats import LEARNING_CONTROLS
-from tests.node.pipeline.models.test_seeding import (
+from ringrift.cluster.pipeline.models.seeding import find_waiting_configs
+from ringrift.cluster.state.formats import LEARNING_CONTROLS
+from tests.cluster.pipeline.models.test_seeding import (
     LARGE,
     SETTINGS,
     new_cluster,
@@ -10,7 +10,7 @@ from tests.node.pipeline.models.test_seeding import (
     promote,
     train,
 )
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     join_command,
 )

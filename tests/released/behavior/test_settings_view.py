@@ -1,10 +1,10 @@
 """The history of settings in older state formats."""
 
-from ringrift.node.pipeline import shared
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS
+from ringrift.cluster.pipeline import shared
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS
 from tests.node.api.test_settings_view import PROFILE, get_history
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 
 def test_value_truncated_from_audit_log_is_unknown() -> None:

@@ -2,12 +2,12 @@
 
 import pytest
 
+from ringrift.cluster.pipeline import shared
+from ringrift.cluster.state.formats import REPLICA_TRACKING
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline import shared
-from ringrift.node.state.formats import REPLICA_TRACKING
-from tests.node.pipeline.test_shared_settings import FIRST
-from tests.support.node.state.cluster import Ledger, join_command
+from tests.cluster.pipeline.test_shared_settings import FIRST
+from tests.support.cluster.state.cluster import Ledger, join_command
 
 
 def test_leader_profile_is_not_shared() -> None:

@@ -6,23 +6,23 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Queued
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Queued
 from tests.node.raft.test_single_voter import (
     ADD,
     CountingDisk,
     open_session,
     open_voter,
 )
-from tests.support.node.state.cluster import SELFPLAY, make_boot
+from tests.support.cluster.state.cluster import SELFPLAY, make_boot
 from tests.support.replacing import ConstantPatcher
 
 
 async def test_command_that_needs_a_newer_state_format_is_rejected(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
-    bounds("ringrift.node.state.formats", NEWEST=2)
-    bounds("ringrift.node.state.formats", SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
+    bounds("ringrift.cluster.state.formats", NEWEST=2)
+    bounds("ringrift.cluster.state.formats", SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
     replica = await open_voter(CountingDisk())
     unset = replace(ADD, payload=replace(SELFPLAY, weights=UNSET))
     async with trio.open_nursery() as nursery:

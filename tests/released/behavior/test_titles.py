@@ -4,16 +4,16 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST, TITLES
-from ringrift.node.state.titles import get_titles
+from ringrift.cluster.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST, TITLES
+from ringrift.cluster.state.titles import get_titles
 from ringrift.wire.actions import SetChampion
-from tests.node.pipeline.models.test_cpu_champions import GPU_GONE, SETTINGS, appoint, evaluate
+from tests.cluster.pipeline.models.test_cpu_champions import GPU_GONE, SETTINGS, appoint, evaluate
+from tests.support.cluster.pipeline.evaluation import plan_matches, schedule_evaluations
+from tests.support.cluster.pipeline.tracks import Cluster
+from tests.support.cluster.state.cluster import CONFIG, match
 from tests.support.node.api.operator_actions import perform
-from tests.support.node.pipeline.evaluation import plan_matches, schedule_evaluations
-from tests.support.node.pipeline.tracks import Cluster
-from tests.support.node.state.cluster import CONFIG, match
 
 
 def upgrade(cluster):

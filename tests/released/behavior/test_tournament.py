@@ -8,20 +8,20 @@ from benchmarks.experiments.ratings import (
     measure_accuracy,
     rate_before,
 )
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, RATING_ANCHORS, RESULT_CODES
+from ringrift.cluster.state.reports import ANCHORS
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.net.access import RequestError
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, RATING_ANCHORS, RESULT_CODES
-from ringrift.node.state.reports import ANCHORS
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
-from tests.node.pipeline.evaluation.test_tournament import (
+from tests.cluster.pipeline.evaluation.test_tournament import (
     SETTINGS,
     get_view,
     ledger_with_champions,
     play,
     schedule,
 )
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
 )
 

@@ -1,8 +1,8 @@
 """Training tracks in older state formats."""
 
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
-from tests.node.pipeline.cluster.test_tracks import Cluster
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, NEWEST
+from tests.cluster.pipeline.cluster.test_tracks import Cluster
 
 
 def test_large_model_from_an_older_version_moves_to_the_gpu_track():

@@ -4,13 +4,13 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.training import training_jobs as controller
-from ringrift.node.pipeline.training.fine_tuning import MIN_GAMES
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, PANELS
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.cluster.pipeline.training import training_jobs as controller
+from ringrift.cluster.pipeline.training.fine_tuning import MIN_GAMES
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, PANELS
 from ringrift.wire.presets import TRUNKS
-from tests.node.pipeline.training.test_training import (
+from tests.cluster.pipeline.training.test_training import (
     LARGER,
     PIPELINE,
     fail_job,
@@ -20,7 +20,7 @@ from tests.node.pipeline.training.test_training import (
     publish,
     trigger_job,
 )
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     Ledger,
     make_abilities,

@@ -2,12 +2,12 @@
 
 import pytest
 
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
-from ringrift.node.state.formats import WARM_STARTS
+from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.cluster.state.formats import WARM_STARTS
 from ringrift.settings.schema import PipelineSettings
-from tests.node.pipeline.selfplay.test_warm_start import WARM, next_games
-from tests.support.node.state.cluster import Ledger
+from tests.cluster.pipeline.selfplay.test_warm_start import WARM, next_games
+from tests.support.cluster.state.cluster import Ledger
 
 
 @pytest.mark.parametrize("supports", [1, WARM_STARTS - 1])

@@ -6,11 +6,11 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec import UNSET
 
-from ringrift.node.state.commands import (
+from ringrift.cluster.state.commands import (
     RaiseFormat,
 )
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import NEWEST
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
 from tests.support.node.worker.harness import open_node

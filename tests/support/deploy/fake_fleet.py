@@ -50,7 +50,7 @@ def make_wheel(commit: str, newest_format: int = 14, tag: str = "py3-none-any") 
     files = {
         "ringrift/COMMIT": commit,
         "ringrift/cli/service.py": "",
-        "ringrift/node/state/formats.py": f"NEWEST = {newest_format}\n",
+        "ringrift/cluster/state/formats.py": f"NEWEST = {newest_format}\n",
         "ringrift-0.2.0.dist-info/WHEEL": f"Tag: {tag}\n",
     }
     content = io.BytesIO()

@@ -1,6 +1,6 @@
 """Take a network architecture through the whole pipeline on a real node."""
 
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS, TRUNKS, find_preset
 from tests.support.integration.cluster import StandaloneNode

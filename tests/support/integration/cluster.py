@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 from ringrift.client import Client
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.backup import load
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.paths import FAKE_JOB
 

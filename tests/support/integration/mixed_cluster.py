@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.backup import load
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess
 from tests.support.paths import FAKE_JOB, ROOT

@@ -24,8 +24,8 @@ import tomli_w
 
 from ringrift.base.caches import kernel_directories
 from ringrift.client import Client, ClientError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.backup import load
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.integration.root_tree import cached_directory, debian_root

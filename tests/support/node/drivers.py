@@ -7,15 +7,15 @@ from functools import partial
 
 import trio
 
+from ringrift.cluster.state.members import Reach
 from ringrift.node.lifecycle.member import Membership
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.members import Reach
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import join_command
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import join_command
 from tests.support.node.virtual_clock import VirtualClock
 
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Iterator
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.replica import EntryCursor, EntryWindow, Replica
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CLUSTER_ID
+from tests.support.cluster.state.cluster import CLUSTER_ID
 
 
 class FakeReplica(Replica):

@@ -11,8 +11,8 @@ import httpx
 import psutil
 
 from ringrift.client import Client, ClientError, RefusedError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.backup import load
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.views import StatusView
 from tests.support.paths import FAKE_JOB

@@ -8,13 +8,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ringrift.consensus import Evidence, PanelMember, SigningKey, Task, TaskResult, Terms
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
-from ringrift.node.state.members import Reach, Role
-from ringrift.node.state.models import Check, Verdict
-from ringrift.node.state.work import (
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.evidence_files import encode_evidence_file, hash_evidence_file
+from ringrift.cluster.state.members import Reach, Role
+from ringrift.cluster.state.models import Check, Verdict
+from ringrift.cluster.state.work import (
     GROWTH_TRACK,
     EqualTime,
     EvaluationWork,
@@ -23,11 +22,12 @@ from ringrift.node.state.work import (
     TransferOutcome,
     TransferWork,
 )
+from ringrift.consensus import Evidence, PanelMember, SigningKey, Task, TaskResult, Terms
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.votes import sign_vote
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CONFIG,
     SELFPLAY,
     SELFPLAY_DONE,
@@ -38,7 +38,7 @@ from tests.support.node.state.cluster import (
     training,
     training_outcome,
 )
-from tests.support.node.state.invalid_reports import (
+from tests.support.cluster.state.invalid_reports import (
     INVALID_REPORTS,
     INVALID_REQUESTS,
     MATCH,

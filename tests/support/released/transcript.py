@@ -9,13 +9,13 @@ from unittest.mock import patch
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.results import Applied, Result
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.results import Applied, Result
+from ringrift.cluster.state.snapshot import Loader
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, make_boot
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, Ledger, make_boot
 
 
 def stored(text) -> str:
@@ -57,7 +57,7 @@ class Transcript(Ledger):
         modules = [
             module
             for path, module in sys.modules.items()
-            if path.startswith("ringrift.node.state.") and name in vars(module)
+            if path.startswith("ringrift.cluster.state.") and name in vars(module)
         ]
         self.lines.append(f"limit {getattr(modules[0], name)} lowered to {value}")
         with ExitStack() as patches:

@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 from benchmarks.experiments.curves import CurveRun
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.health.detectors.regressions import detect
 from ringrift.node.health.learning_verdict import add_learning_verdict
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.wire.views import CostView, StageAgeView
 from tests.support.node.api.views import make_observation, make_status
 from tests.support.tui.synthetic_cluster import SyntheticCluster

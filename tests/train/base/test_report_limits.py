@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state import reports
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.engine.baselines import BASELINES
 from ringrift.engine.config import CONFIGS
-from ringrift.node.state import reports
-from ringrift.node.state.features import Features
-from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.workspace import add_shard_metrics
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES

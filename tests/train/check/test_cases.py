@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.engine.config import BOARDS, CONFIGS, Config
-from ringrift.node.state.work import EvaluationWork
 from ringrift.node.worker.check_work import LONG_TRAINING_SAMPLES, build_worker_jobs
 from ringrift.train.check import stages
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers

@@ -5,9 +5,9 @@ from typing import get_args
 import numpy as np
 import pytest
 
+from ringrift.cluster.pipeline.feedback.intensity import ELO_WEIGHTINGS
 from ringrift.engine import state
 from ringrift.engine.state import CAPTURE, CHAIN_CAPTURE, MOVEMENT, RING_PLACEMENT
-from ringrift.node.pipeline.feedback.intensity import ELO_WEIGHTINGS
 from ringrift.settings.schema import WeightingName
 from ringrift.train.data.dataset import FIELDS, Dataset
 from ringrift.train.data.sampling import (

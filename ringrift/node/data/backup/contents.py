@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from ringrift.node.state.files import NeededFile
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import list_holders
+from ringrift.cluster.state.files import NeededFile
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.titles import list_holders
 
 
 def list_required_files(state: ClusterState) -> set[str]:

@@ -11,14 +11,14 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.format import is_or_are, plural
+from ringrift.cluster.state.commands import Command, ReportFiles
+from ringrift.cluster.state.files import NeededFile
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.backup.receipt import check_destination, read_receipt
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError, ObjectLostError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.files import NeededFile
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
 
 LOOP_NAME = "backup-recovery"

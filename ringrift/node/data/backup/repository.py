@@ -14,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 
 from ringrift.base.threads import run_for_each
+from ringrift.cluster.state.formats import FormatError
+from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.data.backup.snapshots import (
     Manifest,
     Snapshot,
@@ -38,8 +40,6 @@ from ringrift.node.data.blobs import (
     is_sha256,
     read_blocks,
 )
-from ringrift.node.state.formats import FormatError
-from ringrift.node.state.snapshot import SnapshotError
 
 PRUNE_MARKER = "manifests/prune"
 

@@ -11,6 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.base.format import plural
+from ringrift.cluster.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.data.backup.location import is_offsite, normalize
 from ringrift.node.data.backup.policy import DAY_S
 from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
@@ -18,7 +19,6 @@ from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.health.codes import BACKUP_CIRCUIT
 from ringrift.node.net.access import Access, ApiRoute, RequestError, decode_body, json_response
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
 from ringrift.wire.decoding import json_decoder

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
+from ringrift.cluster.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
+from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
 
 _NAME = re.compile(r"snapshots/([0-9]{16})-([0-9a-f]{32})\.snap")

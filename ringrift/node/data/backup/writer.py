@@ -15,6 +15,7 @@ from pathlib import Path
 import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.routes import frame_chunks
 from ringrift.node.data.backup.contents import list_older_champions, list_required_files
 from ringrift.node.data.backup.inventory import Inventory
@@ -33,7 +34,6 @@ from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_game
 from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.error_groups import unwrap_errors
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.schema import BackupSettings
 from ringrift.wire.backup import BackupRequest
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from ringrift.cluster.state.models import Model
 from ringrift.node.health.scan import Scan
-from ringrift.node.state.models import Model
 from ringrift.stats.disagreement import find_dissenters
 from ringrift.stats.scores import Score
 from ringrift.wire.problems import kinds

@@ -4,13 +4,13 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 from ringrift.base.format import plural
+from ringrift.cluster.state.failures import FailureStreak
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item
 from ringrift.node.health.names import format_work_kind, join_names
 from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.stalled import build_stall, describe_unschedulable
-from ringrift.node.state.failures import FailureStreak
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item
 from ringrift.wire.actions import RetryWork
 from ringrift.wire.problems import kinds
 from ringrift.wire.reports import sanitize_text

@@ -6,11 +6,11 @@ from typing import Final
 
 import msgspec
 
+from ringrift.cluster.pipeline.cluster.tracks import find_track
+from ringrift.cluster.pipeline.selfplay.allocation import Shares
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.cluster.tracks import find_track
-from ringrift.node.pipeline.selfplay.allocation import Shares
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.schema import FACTOR_RANGE, get_config_factor
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.problems import kinds

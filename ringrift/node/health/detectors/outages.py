@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 from ringrift.base.format import inflect, plural
 from ringrift.base.quorum import count_quorum
+from ringrift.cluster.state.members import Member
 from ringrift.node.health.detectors.tailscale import Outage, explain_outage
 from ringrift.node.health.names import join_names
 from ringrift.node.health.quorum import compute_failure_tolerance, suggest_recovery
 from ringrift.node.health.scan import Scan
-from ringrift.node.state.members import Member
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 

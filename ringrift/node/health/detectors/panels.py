@@ -6,13 +6,13 @@ from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.cluster.pipeline.evaluation.challenges import list_queues
+from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
+from ringrift.cluster.state.members import Conduct, Member
+from ringrift.cluster.state.panels import Abandonments
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.evaluation.challenges import list_queues
-from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.state.members import Conduct, Member
-from ringrift.node.state.panels import Abandonments
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.schema import Settings
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.problems import kinds

@@ -6,12 +6,12 @@ from statistics import fmean
 from typing import Final
 
 from ringrift.base.format import join_names
+from ringrift.cluster.pipeline.cluster.tracks import architectures_differ, find_track, iter_track
+from ringrift.cluster.pipeline.models.parents import MAX_LINEAGE_MODELS
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.titles import list_holders
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.cluster.tracks import architectures_differ, find_track, iter_track
-from ringrift.node.pipeline.models.parents import MAX_LINEAGE_MODELS
-from ringrift.node.state.models import Model
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.titles import list_holders
 from ringrift.stats.feedback.regression import flag_regressions
 from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.scores import Score

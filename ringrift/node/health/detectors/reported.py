@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.detectors.failed_jobs import has_reported_failures
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.health.scan import Scan
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.problems import kinds
 from ringrift.wire.reports import sanitize_problem
 from ringrift.wire.views import FixStep, LoopView, ProblemView

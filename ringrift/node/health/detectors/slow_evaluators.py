@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from ringrift.base.format import format_duration
+from ringrift.cluster.pipeline.evaluation.speeds import MIN_SLOWDOWN, find_slow_evaluators
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.evaluation.speeds import MIN_SLOWDOWN, find_slow_evaluators
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 

@@ -6,23 +6,23 @@ from functools import partial
 from itertools import islice
 
 from ringrift.base.format import plural
-from ringrift.node.health.detectors.failed_jobs import find_failed_item
-from ringrift.node.health.observed import Observation
-from ringrift.node.health.scan import Scan
-from ringrift.node.health.stalled import build_stall, describe_unschedulable
-from ringrift.node.pipeline.cluster.deadlines import (
+from ringrift.cluster.pipeline.cluster.deadlines import (
     compute_evaluation_deadline_s,
     compute_median_interval_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,
     recent_shard_times_ms,
 )
-from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
-from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.pipeline.training.training_jobs import count_new_samples
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind
+from ringrift.cluster.pipeline.training.fine_tuning import estimate_shortfall
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.pipeline.training.training_jobs import count_new_samples
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item, Kind
+from ringrift.node.health.detectors.failed_jobs import find_failed_item
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.scan import Scan
+from ringrift.node.health.stalled import build_stall, describe_unschedulable
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 from ringrift.wire.work_kinds import WORK_KINDS

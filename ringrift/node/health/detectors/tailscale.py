@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from ringrift.cluster.state.members import Member
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
 from ringrift.node.membership.tailnet_machine import TailnetMachine, describe_key_renewal
-from ringrift.node.state.members import Member
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 

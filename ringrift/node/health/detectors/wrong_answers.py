@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from ringrift.base.format import format_duration
+from ringrift.cluster.pipeline.shared import effective_section
+from ringrift.cluster.pipeline.training.retirement import MAX_REPAIR_S
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.pipeline.training.retirement import MAX_REPAIR_S
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.problems import kinds
 from ringrift.wire.reports import sanitize_text

@@ -3,8 +3,8 @@
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item
 
 
 @dataclass(frozen=True, slots=True)

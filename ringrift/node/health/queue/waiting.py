@@ -17,22 +17,22 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ringrift.base.format import format_size
-from ringrift.node.health.codes import BlockCode, BlockReason
-from ringrift.node.health.names import member_names
-from ringrift.node.health.observed import Observation
-from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.pipeline.training.trainers import count_required_slots
-from ringrift.node.runtime.circuits import scoped_circuit_name
-from ringrift.node.state.apply_claims import (
+from ringrift.cluster.circuits import scoped_circuit_name
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.state.apply_claims import (
     EXCLUSIVE_KINDS,
     Claimant,
     Rejection,
     find_rejection,
 )
-from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.tables import Tables
-from ringrift.node.state.work import Item, Kind, Needs
+from ringrift.cluster.state.members import Member
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.tables import Tables
+from ringrift.cluster.state.work import Item, Kind, Needs
+from ringrift.node.health.codes import BlockCode, BlockReason
+from ringrift.node.health.names import member_names
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.queue.running import RunningWork
 from ringrift.wire.details import CheckResult, PlacementView, Prospect
 from ringrift.wire.reports import ClaimGate
 from ringrift.wire.views import WaitCountView, WaitReasonView

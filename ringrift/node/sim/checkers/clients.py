@@ -10,6 +10,9 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Applied, Done, Result, SessionLost, SessionOpened
+from ringrift.cluster.state.sessions import WINDOW
 from ringrift.node.sim.checkers.history import (
     CLUSTER,
     CommittedEntry,
@@ -19,9 +22,6 @@ from ringrift.node.sim.checkers.history import (
     Violation,
 )
 from ringrift.node.sim.checkers.rules import Rule
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Applied, Done, Result, SessionLost, SessionOpened
-from ringrift.node.state.sessions import WINDOW
 from ringrift.wire.raft import NO_SESSION, Voters
 
 

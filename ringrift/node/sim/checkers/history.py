@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.results import Applied
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.rules import Rule
-from ringrift.node.state.commands import Command
-from ringrift.node.state.results import Applied
 from ringrift.wire.raft import Entry
 
 Now = Callable[[], float]

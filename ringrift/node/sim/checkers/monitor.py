@@ -9,7 +9,10 @@ from statistics import median_low
 from typing import Any
 
 from ringrift.base.format import plural
-from ringrift.node.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Applied, Claimed, Done, Result, SessionLost
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.clients import (
     AcknowledgementChecker,
@@ -27,9 +30,6 @@ from ringrift.node.sim.checkers.history import (
 )
 from ringrift.node.sim.checkers.raft import LeaderChecker, LeaseChecker, MembershipChecker
 from ringrift.node.sim.checkers.work import WorkChecker
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Applied, Claimed, Done, Result, SessionLost
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 FULL_RUN_SEEDS = 2_000

@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from ringrift.node.pipeline.cluster.expiry import ClaimKey
+from ringrift.cluster.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.history import CommittedEntry, History, Now, Violation
 from ringrift.node.sim.checkers.rules import Rule

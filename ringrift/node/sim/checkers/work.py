@@ -5,12 +5,12 @@ The checker keeps an independent model of the work queue, built from commands, r
 
 from bisect import bisect_left, insort
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Claimed, Done, ShardKept
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.sim.checkers.history import CommittedEntry, Now, Violation
 from ringrift.node.sim.checkers.rules import Rule
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Claimed, Done, ShardKept
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork
 from ringrift.wire import events
 from ringrift.wire.events import AnyEvent
 

@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from ringrift.node.pipeline.evaluation.evidence import iter_unendorsed, plan_evidence_file
+from ringrift.cluster.pipeline.evaluation.evidence import iter_unendorsed, plan_evidence_file
+from ringrift.cluster.state.commands import Command, EndorsePromotion
+from ringrift.cluster.state.results import Refused
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.fleet import Fleet
-from ringrift.node.state.commands import Command, EndorsePromotion
-from ringrift.node.state.results import Refused
 from ringrift.wire.endorsements import Endorsement
 
 ROOT: Final = "ab" * 32

@@ -9,16 +9,16 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import SINCE
+from ringrift.cluster.state.members import Abilities, Boot, Member
+from ringrift.cluster.state.results import Refused, Result
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.log import Log, Proposer
 from ringrift.node.sim.pipeline.plan import Plan
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SINCE
-from ringrift.node.state.members import Abilities, Boot, Member
-from ringrift.node.state.results import Refused, Result
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
 from ringrift.settings.schema import Settings
 from ringrift.wire.peer import SoftState

@@ -5,21 +5,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.node.sim.pipeline.jobs import DEFECT_ELO
-from ringrift.node.sim.pipeline.limits import list_limit_variants
-from ringrift.node.sim.pipeline.log import ForbiddenError
-from ringrift.node.sim.pipeline.plan import CONFIG, Scenario
-from ringrift.node.sim.pipeline.worker import Job, Worker
-from ringrift.node.state import commands as c
-from ringrift.node.state.models import Model
-from ringrift.node.state.sessions import MAX_SESSIONS
-from ringrift.node.state.work import (
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.sessions import MAX_SESSIONS
+from ringrift.cluster.state.work import (
     MIN_MATCH_OPENINGS,
     EvaluationWork,
     Item,
     Outcome,
     TrainingWork,
 )
+from ringrift.node.sim.pipeline.jobs import DEFECT_ELO
+from ringrift.node.sim.pipeline.limits import list_limit_variants
+from ringrift.node.sim.pipeline.log import ForbiddenError
+from ringrift.node.sim.pipeline.plan import CONFIG, Scenario
+from ringrift.node.sim.pipeline.worker import Job, Worker
 from ringrift.stats.promotion import HEURISTIC
 
 CRASH_AFTER_S: Final = 5.0

@@ -6,16 +6,16 @@ from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.cluster.pipeline.training.retirement import batch_hashes
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST, SAFE_OPERATIONS
+from ringrift.cluster.state.members import Abilities, Role
+from ringrift.cluster.state.results import Applied
 from ringrift.node.data.placement import ReplicaPlacement
-from ringrift.node.pipeline.training.retirement import batch_hashes
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.faulty import FAULTY_WORKERS, LoneGpuWorker
 from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.sim.pipeline.worker import Worker
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST, SAFE_OPERATIONS
-from ringrift.node.state.members import Abilities, Role
-from ringrift.node.state.results import Applied
 from ringrift.wire.events import ModelImported, ModelPublished, ModelTransferred, ShardRegistered
 from ringrift.wire.work_kinds import WORK_KINDS
 

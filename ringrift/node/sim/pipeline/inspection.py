@@ -5,19 +5,19 @@ from typing import Final, TypeVar
 import msgspec
 
 from ringrift.base.format import format_size
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.pipeline.selfplay.game_stats import GameStatsCache
+from ringrift.cluster.pipeline.shared import effective_settings
+from ringrift.cluster.state.snapshot import Loader, SnapshotError
+from ringrift.cluster.state.state import MAX_STATE_BYTES, ClusterState
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
-from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.sim.machine import CLUSTER_ID
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.leader import Leader
-from ringrift.node.state.snapshot import Loader, SnapshotError
-from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import ProblemView
 

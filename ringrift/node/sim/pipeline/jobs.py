@@ -7,10 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.engine.config import Config
-from ringrift.node.sim.pipeline.cluster import Cluster
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import (
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import (
     EvaluationOutcome,
     EvaluationWork,
     Item,
@@ -20,6 +18,8 @@ from ringrift.node.state.work import (
     TransferOutcome,
     TransferWork,
 )
+from ringrift.engine.config import Config
+from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.stats.ladder import load_ladder
 from ringrift.stats.promotion import RANDOM, expected_win_rate
 from ringrift.stats.scores import build_histogram

@@ -3,16 +3,16 @@
 import random
 from typing import Final
 
+from ringrift.cluster.pipeline.selfplay.allocation import NO_SHARES, ShareAllocator, Shares
+from ringrift.cluster.state.results import Refused
 from ringrift.node.controllers import (
     ControlContext,
     Controller,
     build_controllers,
     create_lease_table,
 )
-from ringrift.node.pipeline.selfplay.allocation import NO_SHARES, ShareAllocator, Shares
 from ringrift.node.raft.autopilot import LeadershipTransfer, plan_voter_change
 from ringrift.node.sim.pipeline.cluster import Cluster
-from ringrift.node.state.results import Refused
 from ringrift.wire.views import ModelsView
 from ringrift.wire.work_kinds import Kind
 

@@ -4,16 +4,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
+from ringrift.cluster.state.results import Applied, Refused, Result, SessionLost, SessionOpened
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.checkers.history import CLUSTER, Violation
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.results import Applied, Refused, Result, SessionLost, SessionOpened
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 START_MS: Final = 1_800_000_000_000

@@ -9,10 +9,13 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.base.clock import SystemClock
+from ringrift.cluster.pipeline.evaluation.evidence import MODELS_PER_FILE
+from ringrift.cluster.pipeline.training.retirement import MAX_KEPT_MODELS
+from ringrift.cluster.state.commands import Command, CommandError
+from ringrift.cluster.state.formats import KNOWN_ANSWERS
+from ringrift.cluster.state.work import SelfplayWork
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation.evidence import MODELS_PER_FILE
-from ringrift.node.pipeline.training.retirement import MAX_KEPT_MODELS
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.fleet import Fleet
@@ -20,9 +23,6 @@ from ringrift.node.sim.pipeline.jobs import DEFECT_ELO, HEURISTIC_ELO, RANDOM_EL
 from ringrift.node.sim.pipeline.log import ForbiddenError
 from ringrift.node.sim.pipeline.plan import CONFIG
 from ringrift.node.sim.pipeline.worker import Worker
-from ringrift.node.state.commands import Command, CommandError
-from ringrift.node.state.formats import KNOWN_ANSWERS
-from ringrift.node.state.work import SelfplayWork
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire import actions as a
 

@@ -6,11 +6,11 @@ once a supermajority has reported, and the others are unavailable or have missed
 
 from dataclasses import dataclass, field
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.panels import OpenStage, Panel
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import ForkingWorker
 from ringrift.node.sim.pipeline.worker import Worker
-from ringrift.node.state import commands as c
-from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.panel_reports import decode_reports, encode_report

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, get_args
 
 from ringrift.base.format import format_duration
-from ringrift.node.state.formats import NEWEST, UPGRADE_SOURCES
+from ringrift.cluster.state.formats import NEWEST, UPGRADE_SOURCES
 
 Scenario = Literal[
     "churn",

@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import format_duration
-from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.sim.pipeline.plan import CONFIG
-from ringrift.node.state.formats import NEWEST
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import ProblemView
 

@@ -6,14 +6,14 @@ Older state formats lack the defenses that most of these rules describe, so they
 
 from typing import Final
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import FROZEN_MATCHES, PANELS
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.results import Applied, Queued, Refused
+from ringrift.cluster.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.jobs import Jobs
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import FROZEN_MATCHES, PANELS
-from ringrift.node.state.models import Model
-from ringrift.node.state.results import Applied, Queued, Refused
-from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork
 from ringrift.wire.events import CandidateReopened, ModelPublished, ShardRegistered
 from ringrift.wire.votes import CertificateError, verify_votes
 

@@ -3,6 +3,7 @@
 import random
 from typing import Final
 
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -19,7 +20,6 @@ from ringrift.node.sim.pipeline.safety import SafetyChecker
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.simulation import SeedResult, build_seed_result
 from ringrift.node.sim.trace import Detail, Trace
-from ringrift.node.state.formats import NEWEST
 from ringrift.settings.schema import PromotionSettings, Settings
 
 STEPS_PER_INSPECTION: Final = 30

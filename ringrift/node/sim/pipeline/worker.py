@@ -3,13 +3,11 @@
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.sim.pipeline.cluster import Cluster, Node
-from ringrift.node.sim.pipeline.jobs import DECISIONS_PER_GAME, Jobs, summarize_games
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Abilities
-from ringrift.node.state.results import Claimed, Refused
-from ringrift.node.state.work import (
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Abilities
+from ringrift.cluster.state.results import Claimed, Refused
+from ringrift.cluster.state.work import (
     EvaluationWork,
     Item,
     Outcome,
@@ -18,6 +16,8 @@ from ringrift.node.state.work import (
     TrainingWork,
     TransferWork,
 )
+from ringrift.node.sim.pipeline.cluster import Cluster, Node
+from ringrift.node.sim.pipeline.jobs import DECISIONS_PER_GAME, Jobs, summarize_games
 from ringrift.node.worker.admission import choose_kinds
 from ringrift.node.worker.worker import JOB_BACKOFF, PREEMPTION_DELAY_S
 from ringrift.wire.panels import TaskResult

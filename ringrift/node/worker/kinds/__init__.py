@@ -5,7 +5,7 @@ from typing import Any, cast
 
 from msgspec import UNSET
 
-from ringrift.node.state.work import Item, Kind, TransferWork
+from ringrift.cluster.state.work import Item, Kind, TransferWork
 from ringrift.node.worker.kinds.base import WorkHandler
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.node.worker.kinds.panel_task import PanelTaskHandler

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar, Generic, NamedTuple, TypeVar
 
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import Outcome, Payload
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.state.features import Features
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import Outcome, Payload
 from ringrift.wire.job import JobSpec, ShardWritten, Weights
 
 WorkT = TypeVar("WorkT", bound=Payload)

@@ -6,8 +6,8 @@ from pathlib import Path
 from msgspec import UNSET
 
 from ringrift.base.config_names import count_players
-from ringrift.node.state.features import Features
-from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
+from ringrift.cluster.state.features import Features
+from ringrift.cluster.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire.job import SERVED_SEED_PREFIX, EvaluationDone, EvaluationJob

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.state.work import EvaluationWork
+from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.wire.job import EvaluationJob, GamesDone

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import SelfplayOptions, SelfplayOutcome, SelfplayWork
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import SelfplayOptions, SelfplayOutcome, SelfplayWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire import game_files

@@ -8,9 +8,10 @@ from typing import cast
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.cluster.state.work import TrainingOutcome, TrainingWork
+from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.node.worker.kinds.base import (
     BuildContext,
     JobError,
@@ -18,7 +19,6 @@ from ringrift.node.worker.kinds.base import (
     ResultContext,
     WorkHandler,
 )
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.header import read_architecture
 from ringrift.wire.job import LookaheadVersion, Preset, TrainingDone, TrainingJob
 from ringrift.wire.presets import (

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ringrift.node.state.work import TransferOutcome, TransferWork
+from ringrift.cluster.state.work import TransferOutcome, TransferWork
 from ringrift.node.worker.kinds.base import BuildContext, OutputFile, ResultContext, WorkHandler
 from ringrift.train.base.header import read_architecture
 from ringrift.wire.job import TransferDone, TransferJob

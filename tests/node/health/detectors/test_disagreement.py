@@ -6,19 +6,19 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.pipeline.selfplay.game_stats import GameStatsCache
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import ShardKept
 from ringrift.node.health.detectors import disagreement, wrong_answers
 from ringrift.node.health.scan import Scan
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import ShardKept
 from ringrift.present.model_report import format_model
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.stats.disagreement import find_dissenters
 from ringrift.wire.job import GameStats, ShardQuality
+from tests.support.cluster.pipeline.panels import PanelCluster
+from tests.support.cluster.state.cluster import sha, shard
 from tests.support.node.health.observations import observed
-from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import sha, shard
 
 
 def list_named(cluster: PanelCluster, detect=disagreement.detect) -> list[str]:

@@ -5,8 +5,8 @@ import pytest
 from ringrift.node.health.detectors.regressions import detect
 from ringrift.node.health.scan import Scan
 from ringrift.stats.feedback.regression import rollback_reason
+from tests.support.cluster.pipeline.feedback import EVEN_MATCH, LOST_MATCH, FeedbackCluster
 from tests.support.node.api.views import make_observation
-from tests.support.node.pipeline.feedback import EVEN_MATCH, LOST_MATCH, FeedbackCluster
 
 
 def challenge(cluster: FeedbackCluster, results: str):

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.base.format import format_duration
+from ringrift.cluster.pipeline.training.retirement import retire
+from ringrift.cluster.state.commands import FailCheck
 from ringrift.node.health.detectors.wrong_answers import detect
-from ringrift.node.pipeline.training.retirement import retire
-from ringrift.node.state.commands import FailCheck
 from ringrift.settings.schema import PipelineSettings
 from tests.support.node.health.observations import cluster, observed
 

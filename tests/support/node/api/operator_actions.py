@@ -6,7 +6,7 @@ from ringrift.base.clock import SystemClock
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.raft.replica import CommitResult
 from ringrift.settings.schema import Settings
-from tests.support.node.state.cluster import Ledger, sha
+from tests.support.cluster.state.cluster import Ledger, sha
 
 PROFILE = Settings(profile="test")
 TOKEN = sha(0xABCD << 240)

@@ -1,12 +1,12 @@
 """Builders and fakes for tests of status views."""
 
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import LoopView, ModelsView, ProgressView, StatusView
-from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.cluster.state.cluster import CONFIG, Ledger
 
 PROCESS = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
 

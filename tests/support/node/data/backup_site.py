@@ -14,6 +14,10 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.cli.main import build_parser, exit_on_error
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Done, Refused
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.backup.fallback import BackupFallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.repository import Repository, file_name
@@ -22,16 +26,12 @@ from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Done, Refused
-from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import fetch_without_peers
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import BackupSettings
 from ringrift.wire.backup import BackupRequest
 from tests.support.blocking import run_inline
-from tests.support.node.state.cluster import (
+from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
     CONFIG,
     Ledger,

@@ -13,20 +13,20 @@ from starlette.applications import Starlette
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.base.clock import SystemClock, ThreadRunner
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
+from ringrift.cluster.state.work import Kind
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.access import error_response
 from ringrift.node.net.tls import PeerPort, TlsContexts
-from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from ringrift.node.state.work import Kind
 from ringrift.wire.certificates import Subject
 from ringrift.wire.join import Place
+from tests.support.cluster.state.cluster import Ledger, make_abilities, make_boot
 from tests.support.node.net.authority import Certificates
-from tests.support.node.state.cluster import Ledger, make_abilities, make_boot
 
 
 def random_content(number: int, size: int = 3_000_000) -> bytes:

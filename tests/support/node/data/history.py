@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import trio
 
-from ringrift.node.state.results import Applied, Done
+from ringrift.cluster.state.results import Applied, Done
 from ringrift.wire.events import ShardRegistered
 from ringrift.wire.raft import Entry
 from tests.support.node.virtual_clock import VirtualClock

@@ -2,14 +2,14 @@
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach
 from ringrift.node.data.departure import DepartureRule, DepartureScan
 from ringrift.node.data.placement import (
     ReplicaPlacement,
     ReplicaScan,
 )
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach
-from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
+from tests.support.cluster.state.cluster import CONFIG, Ledger, make_boot, sha
 
 EMPTY = frozenset[str]()
 

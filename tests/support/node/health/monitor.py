@@ -5,16 +5,16 @@ from typing import Any
 
 import msgspec
 
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.state import commands as c
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import StatusView
 from tests.support import dashboard
+from tests.support.cluster.state.cluster import make_boot
 from tests.support.node.health.observations import cluster, observed
-from tests.support.node.state.cluster import make_boot
 
 STEP_S = 0.5
 NODES = ("n", "a", "b", "x")

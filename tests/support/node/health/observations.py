@@ -3,16 +3,16 @@
 from collections.abc import Mapping
 from typing import Any
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.runtime.loops import describe_failure
-from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.reports import NodeReport, decode_report, encode_report
 from ringrift.wire.views import LoopView, ProblemView
-from tests.support.node.state.cluster import Ledger, make_boot
+from tests.support.cluster.state.cluster import Ledger, make_boot
 
 
 class EmptyHistory:

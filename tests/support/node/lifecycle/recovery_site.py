@@ -4,20 +4,20 @@ import datetime as dt
 from pathlib import Path
 
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.members import Reach, Role
+from ringrift.cluster.state.results import Done, Result
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.members import Reach, Role
-from ringrift.node.state.results import Done, Result
-from ringrift.node.state.state import ClusterState
 from ringrift.settings.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.wire import certificates
 from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import Ledger, make_boot, sha
+from tests.support.cluster.state.cluster import Ledger, make_boot, sha
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 OLD, NEW, LATER = "ab" * 16, "cd" * 16, "ef" * 16

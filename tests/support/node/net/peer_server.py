@@ -18,6 +18,10 @@ from msgspec.structs import replace
 from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.base.disk import RealDisk
 from ringrift.base.writing import write_private_file
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.members import Reach, Role
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
 from ringrift.node.data.blobs import BlobStore
@@ -34,21 +38,17 @@ from ringrift.node.net.pairing import DENY_TOPIC, PairingHandler, build_pairing_
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.net.signers import build_signer_route
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.state import commands as c
-from ringrift.node.state.members import Reach, Role
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
 from ringrift.wire import certificates
 from ringrift.wire.views import EventView, MetricValue
+from tests.support.cluster.state.cluster import join_command
 from tests.support.node.api.views import FakeViewCache
 from tests.support.node.net.authority import NOW
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import join_command
 
 MAX_BODY = 10_000
 

@@ -16,8 +16,8 @@ from ringrift.node.raft.replica import Replica
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Entry
+from tests.support.cluster.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
 from tests.support.node.fake_replica import FakeReplica
-from tests.support.node.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
 from tests.support.node.virtual_clock import VirtualClock
 
 CLUSTER = bytes.fromhex(CLUSTER_ID)

@@ -5,7 +5,7 @@ import random
 from ringrift.node.raft.log import Log
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import Entry
-from tests.support.node.state.cluster import CLUSTER_ID
+from tests.support.cluster.state.cluster import CLUSTER_ID
 
 CLUSTER = bytes.fromhex(CLUSTER_ID)
 

@@ -8,13 +8,13 @@ import trio
 
 from ringrift.base.clock import SystemClock
 from ringrift.base.disk import RealDisk
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Limits
 from ringrift.node.raft.voter_core import SnapshotPolicy
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
+from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, join_command
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, join_command
 
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
 

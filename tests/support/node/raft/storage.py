@@ -4,15 +4,15 @@ import random
 
 import pytest
 
+from ringrift.cluster.state.commands import NoOp, encode_command
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.commands import NoOp, encode_command
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters
+from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk
-from tests.support.node.state.cluster import CLUSTER_ID
 
 VOTERS = ("a", "b", "c")
 NOOP_COMMAND = encode_command(NoOp())

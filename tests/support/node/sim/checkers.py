@@ -6,16 +6,16 @@ from copy import deepcopy
 
 import pytest
 
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.results import Applied, Done, Result
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import InvariantMonitor
 from ringrift.node.sim.checkers.rules import Rule
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Applied, Done, Result
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.raft import Entry, Voters
-from tests.support.node.state.cluster import CONFIG, join_command
+from tests.support.cluster.state.cluster import CONFIG, join_command
 
 VOTERS = ("a", "b", "c")
 NOOP_COMMAND = c.encode_command(c.NoOp())

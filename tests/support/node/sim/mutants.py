@@ -11,7 +11,17 @@ from typing import Any
 from msgspec import structs
 
 from ringrift.base.quorum import count_quorum
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, ClaimTimers, LeaseTable, TimeoutTracker
+from ringrift.cluster.pipeline.cluster.expiry import (
+    ClaimKey,
+    ClaimTimers,
+    LeaseTable,
+    TimeoutTracker,
+)
+from ringrift.cluster.state import apply_work, queue, snapshot, state
+from ringrift.cluster.state.results import Done, Effect, Refused, SessionOpened
+from ringrift.cluster.state.sessions import CachedResult, Session, Sessions
+from ringrift.cluster.state.snapshot import Loader, TableCopies
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError, Raft
 from ringrift.node.raft.leader import LeaderState, ReadIndexQueue
 from ringrift.node.raft.log import Log
@@ -24,11 +34,6 @@ from ringrift.node.raft.ready import (
     SnapshotMetadata,
 )
 from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state import apply_work, queue, snapshot, state
-from ringrift.node.state.results import Done, Effect, Refused, SessionOpened
-from ringrift.node.state.sessions import CachedResult, Session, Sessions
-from ringrift.node.state.snapshot import Loader, TableCopies
-from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import AppendReply, Entry, RaftMessage, RequestVote, Voters
 from tests.support.node.sim.mutation import MUTANTS, RARE, mutant
 

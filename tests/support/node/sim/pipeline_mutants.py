@@ -5,20 +5,20 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from unittest import mock
 
+from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
+from ringrift.cluster.pipeline.evaluation.candidates import Candidates
+from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
+from ringrift.cluster.pipeline.evaluation.panels import PanelSource
+from ringrift.cluster.state import apply_files, apply_results, apply_work
+from ringrift.cluster.state.sessions import Sessions
+from ringrift.cluster.state.table import MAX_STORED_INT
 from ringrift.node.health import problems
 from ringrift.node.health.detectors import failed_jobs
 from ringrift.node.health.detectors import panels as panel_problems
 from ringrift.node.net import access
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
-from ringrift.node.pipeline.evaluation.candidates import Candidates
-from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.evaluation.panels import PanelSource
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.pipeline.plan import Consensus, Scenario
 from ringrift.node.sim.pipeline.safety import SafetyChecker
-from ringrift.node.state import apply_files, apply_results, apply_work
-from ringrift.node.state.sessions import Sessions
-from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 Patch = tuple[object, str, object]

@@ -9,14 +9,8 @@ from pathlib import Path
 import trio
 
 from ringrift.base.clock import SystemClock, ThreadRunner
-from ringrift.node.data.blobs import BlobStore
-from ringrift.node.raft.proposer import Proposer
-from ringrift.node.raft.replica import CommitResult
-from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.commands import (
+from ringrift.cluster.circuits import CircuitBreakers
+from ringrift.cluster.state.commands import (
     AddWork,
     ClaimWork,
     Command,
@@ -26,10 +20,16 @@ from ringrift.node.state.commands import (
     SetConfigMode,
     SetGenerator,
 )
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Claimed, Queued
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Payload, SelfplayWork
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Claimed, Queued
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.work import Item, Payload, SelfplayWork
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.raft.proposer import Proposer
+from ringrift.node.raft.replica import CommitResult
+from ringrift.node.raft.voter import Voter
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
+from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.worker.admission import Slots, decide_admission
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.worker import Worker
@@ -41,8 +41,8 @@ from ringrift.node.worker.workspace import (
 from ringrift.settings.schema import WorkerSettings
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.blocking import run_inline
+from tests.support.cluster.state.cluster import join_command, sha, shard, training, training_outcome
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import join_command, sha, shard, training, training_outcome
 from tests.support.paths import FAKE_JOB
 
 NODE = "node-1"

@@ -3,10 +3,10 @@
 from collections.abc import Collection, Sequence
 from collections.abc import Set as AbstractSet
 
+from ringrift.cluster.state.shards import ShardFacts
 from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.data.placement import RetentionPolicy, StoredFile, select_for_deletion
 from ringrift.node.sim.pipeline.hardware.costs import GAME_COSTS
-from ringrift.node.state.shards import ShardFacts
 from ringrift.node.worker.sample_cache import CachedSamples, SampleCaches
 from ringrift.settings.schema import NodeSettings
 

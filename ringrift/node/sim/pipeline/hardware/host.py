@@ -6,12 +6,23 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ringrift.cluster.pipeline.cluster.tracks import architecture_name, is_gpu_model
+from ringrift.cluster.pipeline.shared import BEST_FIRST_COST
+from ringrift.cluster.pipeline.training.retirement import batch_hashes
+from ringrift.cluster.pipeline.training.trainers import count_required_slots
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.members import Abilities
+from ringrift.cluster.state.work import (
+    EvaluationWork,
+    Item,
+    Outcome,
+    SelfplayWork,
+    TrainingWork,
+    TransferWork,
+)
 from ringrift.engine.config import Config
 from ringrift.node.data.placement import MAX_HOLDERS
-from ringrift.node.pipeline.cluster.tracks import architecture_name, is_gpu_model
-from ringrift.node.pipeline.shared import BEST_FIRST_COST
-from ringrift.node.pipeline.training.retirement import batch_hashes
-from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware import costs
 from ringrift.node.sim.pipeline.hardware.disk import Disk
@@ -21,17 +32,6 @@ from ringrift.node.sim.pipeline.hardware.recorder import Recorder
 from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates
 from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.sim.pipeline.worker import Job, Worker
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.members import Abilities
-from ringrift.node.state.work import (
-    EvaluationWork,
-    Item,
-    Outcome,
-    SelfplayWork,
-    TrainingWork,
-    TransferWork,
-)
 from ringrift.node.worker.admission import Slots, compute_cost_ms
 from ringrift.node.worker.kinds.training import MAX_TRAINING_S
 from ringrift.node.worker.sample_cache import list_training_configs

@@ -7,16 +7,16 @@ from typing import Final
 
 from ringrift.base.config_names import count_players
 from ringrift.base.format import format_duration
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
-from ringrift.node.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
-from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
+from ringrift.cluster.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.work import EvaluationWork, Item
 from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware.host import Host
 from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO, BUILTIN_ELO
 from ringrift.node.sim.pipeline.jobs import Jobs
-from ringrift.node.state.models import Model
-from ringrift.node.state.work import EvaluationWork, Item
 from ringrift.node.worker.kinds.training import MAX_TRAINING_S
 
 MAX_STARTUP_S: Final = 300.0

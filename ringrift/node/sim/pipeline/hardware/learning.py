@@ -5,10 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
+from ringrift.cluster.state.work import GPU_TRACK, TrainingOutcome, TrainingWork, training_track
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.jobs import Jobs
-from ringrift.node.state.work import GPU_TRACK, TrainingOutcome, TrainingWork, training_track
 
 BUILTIN_ELO: Final = 1650.0
 SCOUT_ELO_PER_DOUBLING: Final = 35.0

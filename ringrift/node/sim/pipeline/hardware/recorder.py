@@ -6,18 +6,18 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Final
 
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
-from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
-from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
+from ringrift.cluster.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.cluster.state.commands import Command
+from ringrift.cluster.state.results import Applied
+from ringrift.cluster.state.shards import ShardFacts
+from ringrift.cluster.state.work import GPU_TRACK, Item, training_track
 from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware.disk import Disk
 from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO, BUILTIN_ELO
 from ringrift.node.sim.pipeline.jobs import Jobs
-from ringrift.node.state.commands import Command
-from ringrift.node.state.results import Applied
-from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import GPU_TRACK, Item, training_track
 from ringrift.wire.events import ModelPromoted, ModelPublished
 from ringrift.wire.views import ShareView
 from ringrift.wire.views.curves import build_curve

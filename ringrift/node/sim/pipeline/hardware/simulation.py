@@ -4,7 +4,11 @@ import itertools
 import random
 from typing import Final
 
-from ringrift.node.pipeline.training.retirement import batch_hashes
+from ringrift.cluster.pipeline.training.retirement import batch_hashes
+from ringrift.cluster.state import commands as c
+from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.results import Applied, Refused
+from ringrift.cluster.state.shards import ShardFacts
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
@@ -26,10 +30,6 @@ from ringrift.node.sim.pipeline.safety import SafetyChecker
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.simulation import SeedResult, build_seed_result
 from ringrift.node.sim.trace import Detail, Trace
-from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
-from ringrift.node.state.results import Applied, Refused
-from ringrift.node.state.shards import ShardFacts
 from ringrift.node.worker.sample_cache import list_training_configs
 from ringrift.settings.profile import load_settings
 from ringrift.wire.presets import PARAMETERS, TRUNKS

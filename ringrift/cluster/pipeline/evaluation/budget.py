@@ -1,0 +1,79 @@
+"""Space a configuration's tests and rating matches by their share of its compute time."""
+
+from collections import defaultdict
+from itertools import takewhile
+from typing import Final, NamedTuple
+
+from ringrift.cluster.pipeline.evaluation.matches import Challenge
+from ringrift.cluster.pipeline.training.trainers import count_training_slots
+from ringrift.cluster.state.state import ClusterState
+from ringrift.cluster.state.time_index import Purpose, WorkGroup
+from ringrift.cluster.state.work import EvaluationWork, Item
+from ringrift.settings.schema import PipelineSettings
+from ringrift.wire.actions import TitleName
+
+MAX_TEST_DELAY_MS: Final = 30 * 60_000
+"""The longest pause between a title's tests. Where tests are dearest, they exceed their share."""
+RATING_FRACTION: Final = 0.5
+"""The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
+
+With one budget for both, ratings delay verdicts, and a young run has too few points for a curve.
+"""
+
+
+class CoreTime(NamedTuple):
+    """Core-seconds charged to automatic rating matches, to promotion matches, and in total."""
+
+    rating_s: float
+    evaluation_s: float
+    total_s: float
+
+
+def may_start_test(
+    state: ClusterState, challenge: Challenge, settings: PipelineSettings, now_ms: int
+) -> bool:
+    """Return whether tests are within their share, or the title has had none for too long."""
+    config = challenge.model.config
+    spent = measure_core_time(state, config)
+    if spent.evaluation_s <= settings.evaluation_share * spent.total_s:
+        return True
+    finished = state.work.finished("evaluation", config)
+    recent = takewhile(lambda item: now_ms - (item.ended_at_ms or 0) < MAX_TEST_DELAY_MS, finished)
+    return not any(_has_tested(state, item, challenge.title) for item in recent)
+
+
+def _has_tested(state: ClusterState, item: Item, title: TitleName) -> bool:
+    """Return whether an item played a test for a title. Without a record, it counts for both."""
+    work = item.payload
+    if item.state != "completed" or not isinstance(work, EvaluationWork) or work.rating:
+        return False
+    holders = state.models.title_tests.get(work.candidate, {title: None})
+    return title in holders and holders[title] in (None, work.opponent)
+
+
+def can_afford_rating_match(
+    state: ClusterState, config: str, cost_s: float, settings: PipelineSettings
+) -> bool:
+    """Return whether a rating match of `cost_s` core-seconds fits into the ratings' budget."""
+    spent = measure_core_time(state, config)
+    return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
+
+
+def measure_core_time(state: ClusterState, config: str) -> CoreTime:
+    """Sum the core time of a configuration's completed items that are still in the state."""
+    spent = defaultdict[Purpose | None, float](float)
+    for group, time in state.work.times.get_groups(config).items():
+        spent[group.purpose] += time.ms / 1000 * _count_cores(state, group)
+    return CoreTime(spent["rating"], spent["test"], sum(spent.values()))
+
+
+def _count_cores(state: ClusterState, group: WorkGroup) -> float:
+    """Return the number of cores that a node uses for an item, or 1 for an unknown node."""
+    member = state.members.rows.get(group.node)
+    if member is None or member.boot_record is None:
+        return 1
+    abilities = member.boot_record.abilities
+    slots = 1
+    if group.kind == "training":
+        slots = count_training_slots(abilities.slots, is_large=group.is_large)
+    return slots * abilities.cores / abilities.slots
