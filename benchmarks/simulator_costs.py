@@ -2,7 +2,7 @@
 
     python -m benchmarks.simulator_costs [CONFIG ...] [--scale 1]
 
-Prints definitions for `ringrift/node/sim/pipeline/hardware/costs.py`, and the sizing table of the
+Prints definitions for `ringrift/sim/pipeline/hardware/costs.py`, and the sizing table of the
 GPU guide. The built-in models play with a node's default settings, as in `ringrift doctor gpu`.
 The inference server runs on the CPU, and its time is not counted. The GPU's times are estimates,
 which are copied from `costs.py`. Startup times and `GPU_STEP_S` are assumptions, and not printed.
@@ -32,9 +32,9 @@ from benchmarks.inference import BATCH, time_calls
 from ringrift.doctor.gpu_worth import GpuSupply
 from ringrift.engine.config import Config
 from ringrift.node.runtime.speed import measure_core_gflops
-from ringrift.node.sim.pipeline.hardware import costs
 from ringrift.node.worker.gpu_diagnosis import build_sample_job
 from ringrift.settings.schema import PipelineSettings
+from ringrift.sim.pipeline.hardware import costs
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.check import throughput
 from ringrift.train.check.throughput import JobMeter, PlayedGames

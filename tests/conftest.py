@@ -70,6 +70,7 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
         "learn",
         "node",
         "settings",
+        "sim",
         "tools",
         "tui",
     }

@@ -18,19 +18,19 @@ from msgspec.structs import replace
 
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.formats import NEWEST
-from ringrift.node.sim.network import EventQueue
-from ringrift.node.sim.pipeline.cluster import Cluster
-from ringrift.node.sim.pipeline.faulty import InflatingWorker
-from ringrift.node.sim.pipeline.fleet import Fleet
-from ringrift.node.sim.pipeline.jobs import HEURISTIC_ELO, Jobs
-from ringrift.node.sim.pipeline.leader import Leader
-from ringrift.node.sim.pipeline.log import Log
-from ringrift.node.sim.pipeline.panels import PanelMembers
-from ringrift.node.sim.pipeline.plan import CONFIG, VOTERS, generate_plan
-from ringrift.node.sim.pipeline.worker import Worker
-from ringrift.node.sim.pipeline_coverage import PipelineCounts
-from ringrift.node.sim.trace import Trace
 from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
+from ringrift.sim.network import EventQueue
+from ringrift.sim.pipeline.cluster import Cluster
+from ringrift.sim.pipeline.faulty import InflatingWorker
+from ringrift.sim.pipeline.fleet import Fleet
+from ringrift.sim.pipeline.jobs import HEURISTIC_ELO, Jobs
+from ringrift.sim.pipeline.leader import Leader
+from ringrift.sim.pipeline.log import Log
+from ringrift.sim.pipeline.panels import PanelMembers
+from ringrift.sim.pipeline.plan import CONFIG, VOTERS, generate_plan
+from ringrift.sim.pipeline.worker import Worker
+from ringrift.sim.pipeline_coverage import PipelineCounts
+from ringrift.sim.trace import Trace
 
 CHAMPION_ELO = HEURISTIC_ELO + 400
 MAX_TRIAL_S = 86_400.0

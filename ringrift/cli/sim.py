@@ -17,8 +17,8 @@ from ringrift.cli.shared.options import AsJson, flag, number
 from ringrift.cli.shared.output import Console
 
 if TYPE_CHECKING:
-    from ringrift.node.sim.runner import Hardware, Summary
-    from ringrift.node.sim.simulation import Tier
+    from ringrift.sim.runner import Hardware, Summary
+    from ringrift.sim.simulation import Tier
 
 _DEFAULT_VOTERS, _MAX_VOTERS = 5, 7
 
@@ -80,8 +80,8 @@ def sim(
     """
     setup = _validate_setup(tier, nodes, hours)
     if hardware is not None:
-        from ringrift.node.sim.pipeline.hardware.fleets import parse_shape
-        from ringrift.node.sim.runner import Hardware
+        from ringrift.sim.pipeline.hardware.fleets import parse_shape
+        from ringrift.sim.runner import Hardware
 
         hardware = hardware.replace(" ", "")
         parse_shape(hardware, first)  # Report a mistake once, instead of for every seed.
@@ -110,7 +110,7 @@ def sim(
 
 
 def _validate_setup(tier: "Tier", nodes: int | None, hours: int | None) -> _Setup:
-    from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, VOTERS
+    from ringrift.sim.pipeline.plan import DEFAULT_HOURS, VOTERS
 
     if tier == "pipeline":
         if nodes is not None and nodes <= VOTERS:
@@ -126,7 +126,7 @@ def _validate_setup(tier: "Tier", nodes: int | None, hours: int | None) -> _Setu
 
 
 def _replay(setup: _Setup, seed: int, *, verbose: bool) -> None:
-    from ringrift.node.sim.runner import run_seed
+    from ringrift.sim.runner import run_seed
 
     outcome = run_seed(
         setup.tier,
@@ -145,7 +145,7 @@ def _replay(setup: _Setup, seed: int, *, verbose: bool) -> None:
 def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
     from concurrent.futures.process import BrokenProcessPool
 
-    from ringrift.node.sim.runner import Summary, run_seeds
+    from ringrift.sim.runner import Summary, run_seeds
 
     summary = Summary()
     try:
@@ -189,7 +189,7 @@ def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[s
 
 
 def _format_json(summary: "Summary", setup: _Setup, seconds: float) -> str:
-    from ringrift.node.sim.checkers.rules import RELEASED_NAMES
+    from ringrift.sim.checkers.rules import RELEASED_NAMES
 
     failures = [
         {

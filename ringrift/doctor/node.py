@@ -31,7 +31,7 @@ LOG_SCRIPT = """
 import json, pathlib, random, sys
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.storage import Storage, read_vote
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 disk = MemoryDisk(random.Random(0))
 for path in sorted(pathlib.Path(sys.argv[1]).iterdir()):
     disk.append(path.name, path.read_bytes())

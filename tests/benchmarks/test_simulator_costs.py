@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from benchmarks import simulator_costs
-from ringrift.node.sim.pipeline.hardware import costs
+from ringrift.sim.pipeline.hardware import costs
 from ringrift.train.check import throughput
 
 

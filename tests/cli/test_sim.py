@@ -16,10 +16,10 @@ from ringrift.cluster.state.commands import Promote
 from ringrift.cluster.state.results import Effect, Refused
 from ringrift.cluster.state.state import TRANSITIONS
 from ringrift.node.raft.leader import LeaderState
-from ringrift.node.sim.checkers.history import Violation
-from ringrift.node.sim.checkers.monitor import CoverageCounts
-from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES
-from ringrift.node.sim.runner import run_seed, run_seeds
+from ringrift.sim.checkers.history import Violation
+from ringrift.sim.checkers.monitor import CoverageCounts
+from ringrift.sim.pipeline_coverage import COMMAND_NAMES
+from ringrift.sim.runner import run_seed, run_seeds
 from tests.support.processes import open_process, read_command_line
 from tests.support.replacing import ObjectPatcher
 from tests.support.waiting import wait_until

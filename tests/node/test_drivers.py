@@ -24,7 +24,7 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services.leader import ControllerDriver
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
 from tests.support.blocking import run_inline

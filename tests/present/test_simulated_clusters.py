@@ -14,8 +14,8 @@ from ringrift.cli import health
 from ringrift.node.api.views import build_status_view
 from ringrift.node.health.next_step import find_next_step
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
 from ringrift.present.status_report import format_full_report
+from ringrift.sim.pipeline.hardware.simulation import HardwareSimulation
 from ringrift.stats.scores import Score
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import StatusView

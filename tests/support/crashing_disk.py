@@ -1,6 +1,6 @@
 """A disk that loses power at a chosen operation, for crash recovery tests."""
 
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 
 
 class PowerCut(Exception):  # noqa: N818

@@ -27,7 +27,7 @@ PLANTED = [
     ("cli/shared/planted.py", "import ringrift.cli.up", "no package has an import cycle"),
     ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),
     ("node/raft/timing.py", "import trio", "decision logic is pure"),
-    ("node/net/planted.py", "import ringrift.node.sim", "node is layered"),
+    ("node/net/planted.py", "import ringrift.node.node", "node is layered"),
     ("node/planted.py", "import torch", "the node process imports neither torch nor numba"),
 ]
 

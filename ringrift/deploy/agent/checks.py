@@ -14,7 +14,7 @@ CHECK_TIMEOUT_S = 1800
 """Long enough to compile the kernels on a busy host. The check itself stops a job that hangs."""
 SIMULATION_TIMEOUT_S = 600
 ANSWERS_MODULE = "ringrift/doctor/answers.py"
-SIMULATION_MODULE = "ringrift/node/sim/pipeline/simulation.py"
+SIMULATION_MODULE = "ringrift/sim/pipeline/simulation.py"
 SIMULATED_SEEDS = (1, 5, 12)
 """Fleets with a crashing worker, a lying worker and an operator, with and without panels."""
 

@@ -24,7 +24,7 @@ def test_other_packages_use_features_instead_of_format_numbers() -> None:
     for path in (ROOT / "ringrift").rglob("*.py"):
         name = path.relative_to(ROOT / "ringrift").as_posix()
         # The simulator's checkers and fault plans are about formats.
-        if not name.startswith(("cluster/state/", "node/sim/")):
+        if not name.startswith(("cluster/state/", "sim/")):
             source = path.read_text()
             reads_format = "current.format" in source and not name.endswith(FORMAT_READERS)
             if constant.search(source) or reads_format:

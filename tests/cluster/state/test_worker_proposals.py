@@ -15,7 +15,7 @@ from ringrift.cluster.state import formats
 from ringrift.cluster.state.commands import CompleteWork
 from ringrift.cluster.state.sessions import MAX_SESSIONS_PER_OWNER
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.sim.pipeline.limits import list_limit_variants
+from ringrift.sim.pipeline.limits import list_limit_variants
 from tests.support.cluster.state.cluster import sha, training_outcome
 from tests.support.cluster.state.consumers import consume
 from tests.support.cluster.state.proposals import (

@@ -17,7 +17,7 @@ from ringrift.node.api.views import ProcessInfo
 from ringrift.node.health.observed import Observation
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.peer import SoftState
 from tests.support.blocking import run_inline

@@ -17,10 +17,10 @@ from ringrift.node.health.resilience import MemoryPressure
 from ringrift.node.lifecycle.restarts import RestartTracker, Start
 from ringrift.node.lifecycle.sentinel import PROBE_INTERVAL_S
 from ringrift.node.runtime.loops import RestartPolicy
-from ringrift.node.sim.network import EventQueue
 from ringrift.node.worker.admission import choose_kinds, decide_admission
 from ringrift.node.worker.worker import JOB_BACKOFF
 from ringrift.settings.schema import NodeSettings
+from ringrift.sim.network import EventQueue
 
 pytestmark = pytest.mark.extended
 

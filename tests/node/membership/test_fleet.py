@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ringrift.node.membership.member_state import Peer
-from ringrift.node.sim.network import NetworkConditions
+from ringrift.sim.network import NetworkConditions
 from tests.support.node.membership.fleet import Fleet
 from tests.support.node.membership.gossip import SOFT, TIMING, collect_statuses, start_fleet
 

@@ -21,7 +21,7 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import Replica
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
 from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY

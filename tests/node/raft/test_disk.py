@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.base.disk import Disk, DiskFullError, RealDisk, write_atomically
-from ringrift.node.sim.disk import SECTOR, MemoryDisk
+from ringrift.sim.disk import SECTOR, MemoryDisk
 
 
 @pytest.fixture(params=["real", "memory"])

@@ -14,7 +14,7 @@ from ringrift.node.raft.log import (
     pack_header,
     read_record,
 )
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, Entry
 from tests.support.node.raft.log import CLUSTER, make_entry, recover, write_log
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from ringrift.base.disk import DiskFullError
 from ringrift.node.raft.log import HEADER_BYTES, Log, LogCorruptError, SegmentHeader, pack_header
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, MAX_VOTERS, Entry
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.raft.log import CLUSTER, make_entry, recover, write_log

@@ -24,8 +24,8 @@ from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.services.replica import ReplicaRunner
-from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.settings.directory import NodePaths
+from ringrift.sim.disk import DiskHandle, MemoryDisk
 from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.context import fake_context
 from tests.support.node.raft.single_voter import open_single_voter

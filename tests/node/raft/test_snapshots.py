@@ -10,7 +10,7 @@ from ringrift.node.raft import storage
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState
 from ringrift.node.raft.storage import VOTE_FILE, Vote, read_vote, write_vote
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 
 
 def write_snapshot(disk: MemoryDisk, index: int, *chunks: bytes) -> None:

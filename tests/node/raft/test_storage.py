@@ -9,7 +9,7 @@ from ringrift.cluster.state.snapshot import SnapshotError
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import Storage, read_vote
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.raft.storage import (

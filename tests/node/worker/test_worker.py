@@ -20,7 +20,6 @@ from ringrift.cluster.state.commands import (
 )
 from ringrift.cluster.state.work import EvaluationWork
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.worker.attempt import REGISTER_TIMEOUT_S
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS
@@ -29,6 +28,7 @@ from ringrift.node.worker.workspace import (
     ProcessRecord,
     fetch_without_peers,
 )
+from ringrift.sim.disk import MemoryDisk
 from tests.support.cluster.state.cluster import join_command, sha, shard, training
 from tests.support.node.data.blob_cluster import put_blob, random_content
 from tests.support.node.worker.harness import NODE, open_node

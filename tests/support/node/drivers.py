@@ -12,7 +12,7 @@ from ringrift.node.lifecycle.member import Membership
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from tests.support.blocking import run_inline
 from tests.support.cluster.state.cluster import join_command
 from tests.support.node.raft.single_voter import open_single_voter

@@ -30,9 +30,9 @@ from ringrift.cluster.state.work import (
 )
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
-from ringrift.node.sim.network import EventQueue
 from ringrift.node.worker.admission import choose_kinds
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
+from ringrift.sim.network import EventQueue
 from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.cluster.state.cluster import (
     SELFPLAY_DONE,

@@ -23,7 +23,7 @@ from ringrift.cluster.state.work import (
 )
 from ringrift.consensus import TaskResult, Vote
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.sim.pipeline.limits import LIMIT_FLOATS
+from ringrift.sim.pipeline.limits import LIMIT_FLOATS
 from ringrift.wire.job import GameStats
 from tests.support.cluster.pipeline.panels import PanelCluster
 from tests.support.cluster.state.cluster import (

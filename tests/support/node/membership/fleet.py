@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from ringrift.node.membership.member_state import Peer, Topology
 from ringrift.node.membership.swim import Gossip, OutgoingMessages
 from ringrift.node.membership.timing import GossipTiming
-from ringrift.node.sim.network import EventQueue, Network, NetworkConditions
+from ringrift.sim.network import EventQueue, Network, NetworkConditions
 from ringrift.wire.peer import GossipMessage
 
 IDLE_TIMEOUT_S = 20.0

@@ -7,7 +7,7 @@ from ringrift.node.membership.member_state import Peer
 from ringrift.node.membership.swim import Gossip, OutgoingMessages
 from ringrift.node.membership.timing import GossipTiming, derive_gossip_timing
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.sim.network import NetworkConditions
+from ringrift.sim.network import NetworkConditions
 from ringrift.wire.peer import (
     Ack,
     GossipMessage,

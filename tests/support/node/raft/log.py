@@ -3,7 +3,7 @@
 import random
 
 from ringrift.node.raft.log import Log
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.raft import Entry
 from tests.support.cluster.state.cluster import CLUSTER_ID
 

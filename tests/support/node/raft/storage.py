@@ -9,7 +9,7 @@ from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
-from ringrift.node.sim.disk import MemoryDisk
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.raft import Entry, Voters
 from tests.support.cluster.state.cluster import CLUSTER_ID
 from tests.support.crashing_disk import CrashingDisk

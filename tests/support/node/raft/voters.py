@@ -12,7 +12,7 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
-from ringrift.node.sim.disk import DiskHandle, MemoryDisk
+from ringrift.sim.disk import DiskHandle, MemoryDisk
 from ringrift.wire.raft import RaftMessage
 from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock

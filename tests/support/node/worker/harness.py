@@ -29,7 +29,6 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
-from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.worker.admission import Slots, decide_admission
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.worker import Worker
@@ -39,6 +38,7 @@ from ringrift.node.worker.workspace import (
     fetch_without_peers,
 )
 from ringrift.settings.schema import WorkerSettings
+from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.blocking import run_inline
 from tests.support.cluster.state.cluster import join_command, sha, shard, training, training_outcome
