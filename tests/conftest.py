@@ -72,7 +72,7 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
         "settings",
         "sim",
         "tools",
-        "tui",
+        "tui/dashboard",
     }
 )
 
@@ -134,7 +134,8 @@ def _is_coroutine(item: pytest.Function) -> bool:
 
 
 def _needs_kernels(item: pytest.Item) -> bool:
-    return item.path.relative_to(Path(__file__).parent).parts[0] not in DIRECTORIES_WITHOUT_KERNELS
+    path = item.path.relative_to(Path(__file__).parent)
+    return not any(path.is_relative_to(directory) for directory in DIRECTORIES_WITHOUT_KERNELS)
 
 
 def _rank(item: pytest.Item) -> tuple[bool, bool, Path]:

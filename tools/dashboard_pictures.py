@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ringrift.client import Client, ClientError, node_socket_path
-from ringrift.tui.run import save_screenshot
-from ringrift.tui.screen_names import ScreenName
+from ringrift.tui.dashboard.run import save_screenshot
+from ringrift.tui.dashboard.screen_names import ScreenName
 from ringrift.wire.views import StatusView
 
 PICTURES = Path(__file__).parents[1] / "docs/pictures"

@@ -7,11 +7,11 @@ from textual.pilot import Pilot
 from ringrift import builtin
 from ringrift.engine.trace import new_start
 from ringrift.ops.play import open_builtin
-from ringrift.play.app import PlayApp
-from ringrift.play.controller import Controller
-from ringrift.play.seats import HUMAN, choose_fair_seat
-from ringrift.play.session import Session
-from ringrift.tui.svg import position_text
+from ringrift.tui.dashboard.svg import position_text
+from ringrift.tui.play.app import PlayApp
+from ringrift.tui.play.controller import Controller
+from ringrift.tui.play.seats import HUMAN, choose_fair_seat
+from ringrift.tui.play.session import Session
 
 PICTURE = Path(__file__).parents[1] / "docs/pictures/play-hex8.svg"
 LEVEL = 3

@@ -20,7 +20,7 @@ from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
 from ringrift.cli.status import print_status
 from ringrift.connection.addresses import load_proxy
 from ringrift.settings.location.locate import Need
-from ringrift.tui.screen_names import ScreenName
+from ringrift.tui.dashboard.screen_names import ScreenName
 
 if TYPE_CHECKING:
     from ringrift.client import Address
@@ -52,7 +52,7 @@ def tui(
 
     from ringrift.connection.failover import find_node
     from ringrift.ops.local_node import await_starting_node
-    from ringrift.tui import run
+    from ringrift.tui.dashboard import run
 
     if as_json and not once:
         raise UserError("--json requires --once.")
@@ -86,7 +86,7 @@ def tui(
 
 async def _render_text(address: "Address", screen: ScreenName) -> str:
     from ringrift.client import AsyncClient
-    from ringrift.tui.run import render_text
+    from ringrift.tui.dashboard.run import render_text
 
     width = shutil.get_terminal_size((REPORT_WIDTH_WITHOUT_TERMINAL, 24)).columns
     async with AsyncClient(address) as client:

@@ -124,9 +124,9 @@ def show(
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
-    from ringrift.play.board import render_position, to_ansi, to_plain_text
-    from ringrift.play.move_text import build_prompt
-    from ringrift.play.position import Position
+    from ringrift.tui.play.board import render_position, to_ansi, to_plain_text
+    from ringrift.tui.play.move_text import build_prompt
+    from ringrift.tui.play.position import Position
 
     state = "".join(normalize_input(state).split())
     with as_user_error(EngineError):

@@ -32,7 +32,7 @@ from ringrift.player.levels import MAX_LEVEL, MIN_LEVEL
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    from ringrift.play.session import Session
+    from ringrift.tui.play.session import Session
 
 
 def play(
@@ -163,7 +163,7 @@ def _report_compilation(finished: threading.Event) -> None:
 
 def _run_full_screen(session: "Session") -> None:
     from ringrift.ops.play import open_builtin
-    from ringrift.play.app import run_full_screen
+    from ringrift.tui.play.app import run_full_screen
 
     code = run_full_screen(session, not os.environ.get("NO_COLOR"), open_builtin)
     if not sys.stdout.isatty():  # The terminal was closed.
@@ -173,7 +173,7 @@ def _run_full_screen(session: "Session") -> None:
 
 def _run_line_mode(session: "Session") -> None:
     from ringrift.base.text import read_input_lines
-    from ringrift.play.line_mode import run_line_mode
+    from ringrift.tui.play.line_mode import run_line_mode
 
     if session.speed_warning:
         Console().warn(session.speed_warning)

@@ -144,7 +144,7 @@ def _watch_node(client: "Client", sentinel: Sentinel | None, profile: str) -> No
         import asyncio
 
         from ringrift.connection.failover import find_node
-        from ringrift.tui.run import attach
+        from ringrift.tui.dashboard.run import attach
 
         find = partial(find_node, [client.address], load_proxy(profile))
         asyncio.run(attach(client.address, find, owns_node=sentinel is not None))

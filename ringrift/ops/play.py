@@ -15,17 +15,6 @@ from ringrift.engine.game import Game
 from ringrift.engine.trace import Trace, new_start
 from ringrift.ops import Reporter
 from ringrift.ops.models import load_resolved_model
-from ringrift.play.advisors import Advice
-from ringrift.play.saved import Settings, read_settings
-from ringrift.play.seats import (
-    BUILT_IN_PLAYERS,
-    HUMAN,
-    RECORDED,
-    choose_fair_seat,
-    parse_seats,
-    split_seats,
-)
-from ringrift.play.session import Session
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
@@ -38,6 +27,17 @@ from ringrift.registry import (
     parse_reference,
 )
 from ringrift.registry.references import rebase_reference
+from ringrift.tui.play.advisors import Advice
+from ringrift.tui.play.saved import Settings, read_settings
+from ringrift.tui.play.seats import (
+    BUILT_IN_PLAYERS,
+    HUMAN,
+    RECORDED,
+    choose_fair_seat,
+    parse_seats,
+    split_seats,
+)
+from ringrift.tui.play.session import Session
 from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:

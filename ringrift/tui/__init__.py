@@ -1,5 +1,1 @@
-"""The terminal dashboard.
-
-Screens are pure functions from cluster data to styled lines. Only `app`, `terminal` and `widgets`
-import Textual, so text output does not load it.
-"""
+"""Everything that uses Textual: the `dashboard`, terminal `play`, and their shared `draw`."""

@@ -14,10 +14,10 @@ import pytest
 
 from ringrift.cli.main import main
 from ringrift.client import AsyncClient, node_socket_path
-from ringrift.tui.app import Dashboard
-from ringrift.tui.connection import Connection
-from ringrift.tui.run import render_text
-from ringrift.tui.screen_names import ScreenName
+from ringrift.tui.dashboard.app import Dashboard
+from ringrift.tui.dashboard.connection import Connection
+from ringrift.tui.dashboard.run import render_text
+from ringrift.tui.dashboard.screen_names import ScreenName
 from ringrift.wire.text import printable, sanitize_json
 from tests.support.fake_node import fake_node
 

@@ -56,7 +56,7 @@ def test_status_imports_only_http_client() -> None:
 
 
 def test_plain_text_rendering_does_not_import_textual() -> None:
-    assert heavy_imports("import sys, ringrift.tui.run") == {"httpx"}
+    assert heavy_imports("import sys, ringrift.tui.dashboard.run") == {"httpx"}
 
 
 def test_doctor_imports_only_httpx() -> None:

@@ -8,8 +8,8 @@ import pytest
 from ringrift import builtin
 from ringrift.engine import trace
 from ringrift.ops.play import create_session
-from ringrift.play.session import Session
 from ringrift.registry import ModelRegistry
+from ringrift.tui.play.session import Session
 
 
 def open_session(seats: str | None = None, saved: Path | None = None) -> Session:

@@ -12,9 +12,9 @@ from ringrift.cli.main import exit_on_error
 from ringrift.cli.play import play
 from ringrift.cli.shared.target import Target
 from ringrift.engine.trace import load, new_start
-from ringrift.play.advisors import Advice
-from ringrift.play.controller import Controller
-from ringrift.play.session import Session
+from ringrift.tui.play.advisors import Advice
+from ringrift.tui.play.controller import Controller
+from ringrift.tui.play.session import Session
 from tests.support.paths import ROOT
 from tests.support.play import ScriptedAdvisor, finish_jobs, read_screen
 from tests.support.player import save_model

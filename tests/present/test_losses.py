@@ -9,7 +9,7 @@ from ringrift.present.model_index import ModelIndex
 from ringrift.present.model_report import format_model
 from ringrift.present.models import format_policy_loss, format_value_loss
 from ringrift.registry.lineage import build_export_metadata
-from ringrift.tui.panels.curves import draw_loss_panel
+from ringrift.tui.dashboard.panels.curves import draw_loss_panel
 from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.cluster.state.consumers import reload
 

@@ -10,13 +10,13 @@ from ringrift.engine.config import Config
 from ringrift.engine.game import Game
 from ringrift.engine.notation import cell_numbers
 from ringrift.engine.trace import Start, new_start
-from ringrift.play.advisors import Advice
-from ringrift.play.controller import Controller
-from ringrift.play.draw.screen import draw_screen
-from ringrift.play.move_text import selection_steps
-from ringrift.play.position import locate_cells
-from ringrift.play.session import Session
 from ringrift.tui.draw.lines import Link, to_plain
+from ringrift.tui.play.advisors import Advice
+from ringrift.tui.play.controller import Controller
+from ringrift.tui.play.draw.screen import draw_screen
+from ringrift.tui.play.move_text import selection_steps
+from ringrift.tui.play.position import locate_cells
+from ringrift.tui.play.session import Session
 from tests.support.paths import ROOT
 
 DATA = ROOT / "tests/engine/data"

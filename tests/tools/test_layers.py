@@ -22,7 +22,11 @@ PLANTED = [
         "import ringrift.engine.notation",
         "kernels import only modules covered by the cache digest",
     ),
-    ("tui/planted.py", "import ringrift.engine.config", "client and dashboard depend only on wire"),
+    (
+        "tui/dashboard/planted.py",
+        "import ringrift.engine.config",
+        "client and dashboard depend only on wire",
+    ),
     ("ops/planted.py", "import cyclopts", "operations know nothing about the command line"),
     ("cli/shared/planted.py", "import ringrift.cli.up", "no package has an import cycle"),
     ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),

@@ -22,8 +22,8 @@ from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.present.live_view import format_new_model
 from ringrift.present.model_index import NO_MODELS
 from ringrift.settings.schema import PipelineSettings
+from ringrift.tui.dashboard.panels.models import describe_training
 from ringrift.tui.draw.lines import to_plain
-from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.views import FilesAtRiskView, GpuView, LoopView, ProgressView, StatusView
 from tests.support.cluster.state.cluster import (

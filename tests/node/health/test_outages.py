@@ -18,7 +18,7 @@ from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.health.scan import Scan
 from ringrift.present.problems import summarize_health
 from ringrift.present.status_summary import format_summary
-from ringrift.tui.panels.configs import STAGES, get_stage_age
+from ringrift.tui.dashboard.panels.configs import STAGES, get_stage_age
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.join import Place

@@ -8,12 +8,12 @@ from textual import events
 from textual.keys import _character_to_key
 
 from ringrift.client import ClientError
-from ringrift.tui import queries
-from ringrift.tui.app import Dashboard
-from ringrift.tui.connection import Connection
+from ringrift.tui.dashboard import queries
+from ringrift.tui.dashboard.app import Dashboard
+from ringrift.tui.dashboard.connection import Connection
+from ringrift.tui.dashboard.session import Session
+from ringrift.tui.dashboard.state import ClusterData
 from ringrift.tui.draw.lines import to_plain
-from ringrift.tui.session import Session
-from ringrift.tui.state import ClusterData
 from ringrift.wire.actions import ActionReply
 from tests.support.tui.synthetic_cluster import SyntheticCluster
 

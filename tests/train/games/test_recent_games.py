@@ -9,10 +9,10 @@ import pytest
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.game import Game
 from ringrift.engine.state import tables_for
-from ringrift.play.position import Position, cap_height
 from ringrift.train.data.shards import GameRecord
 from ringrift.train.games.display import build_game_view
 from ringrift.train.games.sampler import MAX_TIME_SHARE, MIN_INTERVAL_S, GameSampler
+from ringrift.tui.play.position import Position, cap_height
 from ringrift.wire import game_files
 from ringrift.wire.games import GameView
 from tests.support.train.selfplay import comparable_fields, make_job, read_games, run_selfplay_job

@@ -15,7 +15,7 @@ from ringrift.cluster.state.results import Done
 from ringrift.cluster.state.work import EvaluationWork, TransferOutcome, TransferWork
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
-from ringrift.tui.notable import NOTABLE_EVENTS
+from ringrift.tui.dashboard.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected
 from tests.support.cluster.pipeline.evaluation import (
     decide_promotions,
