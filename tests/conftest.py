@@ -62,7 +62,6 @@ MAX_ID_LENGTH = 1000
 DIRECTORIES_WITHOUT_KERNELS = frozenset(
     {
         "base",
-        "capacity",
         "client",
         "cluster",
         "connection",

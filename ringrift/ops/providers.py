@@ -10,19 +10,19 @@ from typing import Final
 import httpx
 
 from ringrift.base.format import plural
-from ringrift.capacity.api_keys import KEY_VARIABLES
-from ringrift.capacity.cluster import ClusterConnection, read_current_status
-from ringrift.capacity.provider_checks import Comparison, compare, find_tailscale_problems
-from ringrift.capacity.providers import (
+from ringrift.client import ClientError
+from ringrift.connection import Warn
+from ringrift.connection.failover import NodeConnection
+from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.capacity.cluster import ClusterConnection, read_current_status
+from ringrift.deploy.capacity.provider_checks import Comparison, compare, find_tailscale_problems
+from ringrift.deploy.capacity.providers import (
     APIS,
     ProviderClient,
     ProviderError,
     ProviderInstance,
     find_accounts,
 )
-from ringrift.client import ClientError
-from ringrift.connection import Warn
-from ringrift.connection.failover import NodeConnection
 from ringrift.ops.scaling import publish_report
 from ringrift.wire.fleet import Finding
 

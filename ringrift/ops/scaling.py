@@ -10,18 +10,18 @@ from random import SystemRandom
 import httpx
 import msgspec
 
-from ringrift.capacity.api_keys import ApiKeyError, read_api_key
-from ringrift.capacity.autoscaler import Autoscaler, Round
-from ringrift.capacity.backend import Backend
-from ringrift.capacity.cluster import ClusterConnection
-from ringrift.capacity.dstack import DstackBackend
-from ringrift.capacity.ledger_file import find_ledger_path, lock_ledger, read_ledger
-from ringrift.capacity.pool import Pool
-from ringrift.capacity.pool_file import PoolError, load_pool
-from ringrift.capacity.pool_report import build_report
-from ringrift.capacity.slurm import SlurmBackend
 from ringrift.client import ClientError
 from ringrift.connection.failover import NodeConnection
+from ringrift.deploy.capacity.api_keys import ApiKeyError, read_api_key
+from ringrift.deploy.capacity.autoscaler import Autoscaler, Round
+from ringrift.deploy.capacity.backend import Backend
+from ringrift.deploy.capacity.cluster import ClusterConnection
+from ringrift.deploy.capacity.dstack import DstackBackend
+from ringrift.deploy.capacity.ledger_file import find_ledger_path, lock_ledger, read_ledger
+from ringrift.deploy.capacity.pool import Pool
+from ringrift.deploy.capacity.pool_file import PoolError, load_pool
+from ringrift.deploy.capacity.pool_report import build_report
+from ringrift.deploy.capacity.slurm import SlurmBackend
 from ringrift.wire.fleet import FleetReport
 
 OnRound = Callable[[Pool, Round, list[str]], None]

@@ -12,11 +12,11 @@ from typing import Final, NoReturn
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
-from ringrift.capacity.autoscaler import Round
-from ringrift.capacity.pool import Pool
-from ringrift.capacity.pool_file import load_pool
-from ringrift.capacity.providers import find_accounts
 from ringrift.connection.failover import NodeConnection
+from ringrift.deploy.capacity.autoscaler import Round
+from ringrift.deploy.capacity.pool import Pool
+from ringrift.deploy.capacity.pool_file import load_pool
+from ringrift.deploy.capacity.providers import find_accounts
 from ringrift.deploy.fleet import Fleet, FleetError, Runtime
 from ringrift.deploy.follow import BranchFollower
 from ringrift.deploy.host import HostError

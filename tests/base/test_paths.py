@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.base.paths import expand_home
-from ringrift.capacity.pool_file import PoolError, load_pool
+from ringrift.deploy.capacity.pool_file import PoolError, load_pool
 from ringrift.deploy.inventory import InventoryError
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.settings.profile import load_settings

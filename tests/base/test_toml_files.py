@@ -4,7 +4,7 @@ import gzip
 
 import pytest
 
-from ringrift.capacity.pool_file import PoolError, load_pool
+from ringrift.deploy.capacity.pool_file import PoolError, load_pool
 from ringrift.deploy.inventory import InventoryError
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.settings.profile import load_settings

@@ -15,11 +15,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from ringrift.capacity.api_keys import KEY_VARIABLES
-from ringrift.capacity.cluster import ClusterConnection, JoinToken
-from ringrift.capacity.ledger_file import lock_ledger
 from ringrift.cli.shared.target import Target
 from ringrift.client import Client
+from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.capacity.cluster import ClusterConnection, JoinToken
+from ringrift.deploy.capacity.ledger_file import lock_ledger
 from ringrift.ops.watch import Watcher, WatchSettings
 from ringrift.wire.fleet import FleetReport
 from ringrift.wire.views import ProblemView

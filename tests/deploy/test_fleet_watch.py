@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.base.errors import UserError
-from ringrift.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
 from ringrift.deploy.release import read_release
 from ringrift.deploy.repair_plan import HUNG_AFTER_S, STABLE_AFTER_S
 from ringrift.ops.watch import ROUND_INTERVAL_S, Watcher, WatchSettings

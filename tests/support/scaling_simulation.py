@@ -14,13 +14,13 @@ from random import Random
 
 from msgspec.structs import replace
 
-from ringrift.capacity.autoscaler import Autoscaler
-from ringrift.capacity.backend import BackendError, Instance, RejectedError, WorkerSpec
-from ringrift.capacity.cluster import JoinToken
-from ringrift.capacity.ledger import Ledger, create_ledger
-from ringrift.capacity.policy import ClusterSnapshot, Worker
-from ringrift.capacity.pool import Budget, Pool
 from ringrift.client import NotRunningError
+from ringrift.deploy.capacity.autoscaler import Autoscaler
+from ringrift.deploy.capacity.backend import BackendError, Instance, RejectedError, WorkerSpec
+from ringrift.deploy.capacity.cluster import JoinToken
+from ringrift.deploy.capacity.ledger import Ledger, create_ledger
+from ringrift.deploy.capacity.policy import ClusterSnapshot, Worker
+from ringrift.deploy.capacity.pool import Budget, Pool
 
 MINUTE, HOUR = 60, 3_600
 ROUND_S = MINUTE

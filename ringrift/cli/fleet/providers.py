@@ -11,11 +11,11 @@ from typing import Annotated
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.capacity.provider_checks import Match
 from ringrift.cli.fleet.findings import format_finding
 from ringrift.cli.shared.options import AsJson, parse_duration
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.target import LOCAL_NODE, Target
+from ringrift.deploy.capacity.provider_checks import Match
 from ringrift.ops.providers import ProviderCheck, check_providers
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable

@@ -15,15 +15,15 @@ from typing import Annotated, Final
 from cyclopts import Parameter
 
 from ringrift.base.format import format_duration, plural
-from ringrift.capacity.autoscaler import Action, Round
-from ringrift.capacity.ledger import Launch, Ledger
-from ringrift.capacity.ledger_file import find_ledger_path
-from ringrift.capacity.pool import MAX_TARGET, Pool
-from ringrift.capacity.pool_report import build_report
 from ringrift.cli.fleet.findings import format_finding
 from ringrift.cli.shared.options import AsJson, flag, number
 from ringrift.cli.shared.output import print_json, print_note
 from ringrift.cli.shared.target import LOCAL_NODE, Target
+from ringrift.deploy.capacity.autoscaler import Action, Round
+from ringrift.deploy.capacity.ledger import Launch, Ledger
+from ringrift.deploy.capacity.ledger_file import find_ledger_path
+from ringrift.deploy.capacity.pool import MAX_TARGET, Pool
+from ringrift.deploy.capacity.pool_report import build_report
 from ringrift.ops.scaling import preview_pool, scale_pool
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable

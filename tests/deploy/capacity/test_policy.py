@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.capacity.backend import Instance
-from ringrift.capacity.cluster import build_snapshot
-from ringrift.capacity.gpu_requests import requests_gpus
-from ringrift.capacity.ledger import Launch, Ledger, create_ledger
-from ringrift.capacity.policy import ClusterSnapshot, Plan, Worker, plan_round
-from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
+from ringrift.deploy.capacity.backend import Instance
+from ringrift.deploy.capacity.cluster import build_snapshot
+from ringrift.deploy.capacity.gpu_requests import requests_gpus
+from ringrift.deploy.capacity.ledger import Launch, Ledger, create_ledger
+from ringrift.deploy.capacity.policy import ClusterSnapshot, Plan, Worker, plan_round
+from ringrift.deploy.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
 from ringrift.wire.views import PeerView
 from tests.support import dashboard
 

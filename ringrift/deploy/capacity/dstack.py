@@ -9,14 +9,14 @@ from typing import Annotated, Any, Final, TypeVar
 import httpx
 import msgspec
 
-from ringrift.capacity.backend import (
+from ringrift.deploy.capacity.backend import (
     BackendError,
     Instance,
     InstanceState,
     RejectedError,
     WorkerSpec,
 )
-from ringrift.capacity.pool import DstackSettings
+from ringrift.deploy.capacity.pool import DstackSettings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.redaction import Redactor
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final
 
-from ringrift.capacity.providers import ProviderInstance
+from ringrift.deploy.capacity.providers import ProviderInstance
 from ringrift.wire.fleet import MAX_FINDINGS, MAX_INSTANCES, Finding, FleetReport, Instance
 from ringrift.wire.views import MemberView, StatusView
 

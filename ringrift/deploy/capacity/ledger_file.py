@@ -15,8 +15,8 @@ from ringrift.base.lock import DirectoryLock, LockError, LockHeldError
 from ringrift.base.paths import find_xdg_directory
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
-from ringrift.capacity.ledger import Ledger, create_ledger
-from ringrift.capacity.pool import Pool
+from ringrift.deploy.capacity.ledger import Ledger, create_ledger
+from ringrift.deploy.capacity.pool import Pool
 from ringrift.wire.decoding import json_decoder
 
 LEDGER_NAME: Final = "ledger.json"

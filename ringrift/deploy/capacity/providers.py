@@ -13,7 +13,7 @@ import msgspec
 
 from ringrift.base.bounded import MIB
 from ringrift.base.format import format_duration
-from ringrift.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
+from ringrift.deploy.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
 from ringrift.wire.decoding import json_decoder
 
 T = TypeVar("T")

@@ -9,10 +9,10 @@ from pathlib import Path
 import httpx
 import pytest
 
-from ringrift.capacity.backend import BackendError, Instance, RejectedError, WorkerSpec
-from ringrift.capacity.dstack import DstackBackend
-from ringrift.capacity.pool import DstackSettings, SlurmSettings
-from ringrift.capacity.slurm import SlurmBackend
+from ringrift.deploy.capacity.backend import BackendError, Instance, RejectedError, WorkerSpec
+from ringrift.deploy.capacity.dstack import DstackBackend
+from ringrift.deploy.capacity.pool import DstackSettings, SlurmSettings
+from ringrift.deploy.capacity.slurm import SlurmBackend
 from ringrift.node.data.evacuation import MIN_UPLOAD_TIME_S
 from tests.support.processes import open_process
 

@@ -3,7 +3,7 @@
 import re
 from typing import Final, cast
 
-from ringrift.capacity.pool import Pool
+from ringrift.deploy.capacity.pool import Pool
 
 _SLURM_REQUEST: Final = re.compile(r"--gpus(-per-\w+)?=|--gres=(.*,)?gpu\b")
 _ZERO_COUNT: Final = re.compile(r"0|0?\.\.\d*")

@@ -11,10 +11,10 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.capacity.backend import Instance
-from ringrift.capacity.gpu_requests import requests_gpus
-from ringrift.capacity.ledger import HOUR_S, Condition, Launch, Ledger, Reason
-from ringrift.capacity.pool import Budget, Pool
+from ringrift.deploy.capacity.backend import Instance
+from ringrift.deploy.capacity.gpu_requests import requests_gpus
+from ringrift.deploy.capacity.ledger import HOUR_S, Condition, Launch, Ledger, Reason
+from ringrift.deploy.capacity.pool import Budget, Pool
 
 DRAIN_MARGIN_S: Final = 300
 """How long before its time limit a worker starts to drain."""

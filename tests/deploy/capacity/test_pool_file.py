@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.capacity.pool_file import PoolError, load_pool
+from ringrift.deploy.capacity.pool_file import PoolError, load_pool
 from tests.support.paths import ROOT
 
 TOP = 'name = "gpu"\ntarget = 2\n'

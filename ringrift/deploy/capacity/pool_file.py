@@ -13,7 +13,7 @@ from ringrift.base.format import parse_duration
 from ringrift.base.paths import resolve_fields, resolve_path
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
-from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
+from ringrift.deploy.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
 from ringrift.settings.profile import is_path
 from ringrift.wire.decoding import convert
 

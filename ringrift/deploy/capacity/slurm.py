@@ -11,15 +11,15 @@ from typing import Final
 
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.base.writing import create_directory, write_private_file
-from ringrift.capacity.api_keys import KEY_VARIABLES
-from ringrift.capacity.backend import (
+from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.capacity.backend import (
     BackendError,
     Instance,
     InstanceState,
     RejectedError,
     WorkerSpec,
 )
-from ringrift.capacity.pool import SlurmSettings
+from ringrift.deploy.capacity.pool import SlurmSettings
 
 COMMAND_TIMEOUT_S: Final = 60
 OVERHEAD_S: Final = 600

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from ringrift.capacity import autoscaler, policy
-from ringrift.capacity.backend import BackendError
-from ringrift.capacity.ledger import Launch
+from ringrift.deploy.capacity import autoscaler, policy
+from ringrift.deploy.capacity.backend import BackendError
+from ringrift.deploy.capacity.ledger import Launch
 from tests.support.scaling_simulation import ViolationError, World, simulate
 
 pytestmark = pytest.mark.extended

@@ -3,9 +3,9 @@
 import hashlib
 from typing import Final, NamedTuple, Protocol
 
-from ringrift.capacity.policy import ClusterSnapshot, Worker
 from ringrift.client import Client, ClientError, InvalidResponseError
 from ringrift.connection.failover import NodeConnection
+from ringrift.deploy.capacity.policy import ClusterSnapshot, Worker
 from ringrift.wire.actions import CreateToken, RevokeToken, SetNodeMode
 from ringrift.wire.join import read_token
 from ringrift.wire.views import StatusView

@@ -8,14 +8,14 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from ringrift.capacity import policy
-from ringrift.capacity.backend import Backend, BackendError, RejectedError, WorkerSpec
-from ringrift.capacity.cluster import Cluster
-from ringrift.capacity.ledger import Launch, Ledger
-from ringrift.capacity.ledger_file import LedgerError
-from ringrift.capacity.policy import ClusterSnapshot, Hold, Plan
-from ringrift.capacity.pool import Pool
 from ringrift.client import ClientError
+from ringrift.deploy.capacity import policy
+from ringrift.deploy.capacity.backend import Backend, BackendError, RejectedError, WorkerSpec
+from ringrift.deploy.capacity.cluster import Cluster
+from ringrift.deploy.capacity.ledger import Launch, Ledger
+from ringrift.deploy.capacity.ledger_file import LedgerError
+from ringrift.deploy.capacity.policy import ClusterSnapshot, Hold, Plan
+from ringrift.deploy.capacity.pool import Pool
 
 MAX_LAUNCHES_PER_ROUND: Final = 20
 IDLE_EXIT_MARGIN_S: Final = 300

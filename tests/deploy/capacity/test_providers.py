@@ -4,9 +4,9 @@ import httpx
 import pytest
 from msgspec.structs import replace
 
-from ringrift.capacity.api_keys import ApiKeyError
-from ringrift.capacity.provider_checks import compare
-from ringrift.capacity.providers import (
+from ringrift.deploy.capacity.api_keys import ApiKeyError
+from ringrift.deploy.capacity.provider_checks import compare
+from ringrift.deploy.capacity.providers import (
     Account,
     ProviderClient,
     ProviderError,

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
-from ringrift.capacity.autoscaler import Round
-from ringrift.capacity.ledger import Launch
-from ringrift.capacity.pool import Pool
+from ringrift.deploy.capacity.autoscaler import Round
+from ringrift.deploy.capacity.ledger import Launch
+from ringrift.deploy.capacity.pool import Pool
 from ringrift.wire.fleet import MAX_FINDINGS, MAX_INSTANCES, Finding, FleetReport, Instance
 
 SLOW_STOP_S: Final = 1_800
