@@ -64,7 +64,7 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
         "base",
         "client",
         "cluster",
-        "connection",
+        "registry/connection",
         "deploy",
         "learn",
         "node",

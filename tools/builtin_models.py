@@ -19,7 +19,7 @@ from ringrift.base.writing import atomic_write
 from ringrift.build import build_id
 from ringrift.builtin.history import GAMES_PATH
 from ringrift.engine.config import Config
-from ringrift.registry import ModelRegistry
+from ringrift.registry.registry import ModelRegistry
 from ringrift.train.base.model_export import TrainingStage, inspect_model_file
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.wire.views import ModelView

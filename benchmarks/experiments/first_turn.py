@@ -28,7 +28,8 @@ from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import TURN, Row, new_state, tables_for
 from ringrift.player.model import Model
-from ringrift.registry import ModelError, ModelRegistry
+from ringrift.registry.errors import ModelError
+from ringrift.registry.registry import ModelRegistry
 from ringrift.stats.scores import build_histogram, confidence_interval
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat

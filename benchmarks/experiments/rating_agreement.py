@@ -27,7 +27,8 @@ from ringrift.cluster.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
-from ringrift.registry import ModelRegistry, ModelUnavailableError
+from ringrift.registry.errors import ModelUnavailableError
+from ringrift.registry.registry import ModelRegistry
 from ringrift.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.stats.rating import Match, head_to_head_difference
 from ringrift.stats.scores import NORMAL_95, build_histogram

@@ -18,7 +18,7 @@ from ringrift.cli.shared.options import flag
 from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
 from ringrift.cli.status import print_status
-from ringrift.connection.addresses import load_proxy
+from ringrift.registry.connection.addresses import load_proxy
 from ringrift.settings.location.locate import Need
 from ringrift.tui.dashboard.screen_names import ScreenName
 
@@ -50,8 +50,8 @@ def tui(
     """
     import asyncio
 
-    from ringrift.connection.failover import find_node
     from ringrift.ops.local_node import await_starting_node
+    from ringrift.registry.connection.failover import find_node
     from ringrift.tui.dashboard import run
 
     if as_json and not once:

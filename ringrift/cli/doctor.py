@@ -20,7 +20,7 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, PortOffset, flag
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import Target
-from ringrift.connection.addresses import is_user_directory
+from ringrift.registry.connection.addresses import is_user_directory
 from ringrift.settings.location.locate import Need, locate
 from ringrift.wire.text import printable
 
@@ -144,7 +144,7 @@ def _resolve_installation(
 def _choose_address(addresses: "Sequence[Address]") -> "Address":
     """Return the first address that responds, or else the preferred address. Save nothing."""
     from ringrift.client import AddressError, Client, ClientError
-    from ringrift.connection.failover import connect_to_any
+    from ringrift.registry.connection.failover import connect_to_any
 
     try:
         client = connect_to_any(addresses, warn)[0] if len(addresses) > 1 else Client(addresses[0])

@@ -35,8 +35,8 @@ from ringrift.wire.actions import DropGames
 from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
-    from ringrift.registry import ModelRegistry
     from ringrift.registry.games import SelectedShard
+    from ringrift.registry.registry import ModelRegistry
 
 LISTED_SHARDS = 20
 """The number of shards that `games list` shows by default."""

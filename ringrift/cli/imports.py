@@ -15,8 +15,8 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, NodeProfile
 from ringrift.cli.shared.output import Console, json_result, warn
 from ringrift.cli.shared.target import Target, open_client
-from ringrift.connection import format_target_options
-from ringrift.connection.addresses import is_user_directory
+from ringrift.registry.connection import format_target_options
+from ringrift.registry.connection.addresses import is_user_directory
 from ringrift.settings.location.accounts import require_owner
 from ringrift.settings.location.locate import Need, locate_usable
 from ringrift.settings.location.paths import DEFAULT_PROFILE

@@ -114,9 +114,10 @@ def show(
     import msgspec
 
     from ringrift.present.model_report import format_model, format_model_file
-    from ringrift.registry import ModelUnavailableError, parse_reference
+    from ringrift.registry.errors import ModelUnavailableError
     from ringrift.registry.evidence import load_archived_details
     from ringrift.registry.lineage import build_export_metadata
+    from ringrift.registry.references import parse_reference
     from ringrift.registry.registry import read_model_file
 
     with open_registry(target) as registry:
@@ -181,7 +182,7 @@ def export(
     needs no node, and is saved unchanged as CONFIG-builtin.safetensors.
     """
     from ringrift.ops.exports.models import export_model
-    from ringrift.registry import parse_reference
+    from ringrift.registry.references import parse_reference
 
     with open_registry(target) as registry:
         saved = export_model(registry, parse_reference(model, config), out, Console(), force=force)
@@ -208,7 +209,7 @@ def transfer(
     as_json: AsJson = False,
 ) -> None:
     """Convert a scout model to another board or player count, as a candidate for promotion."""
-    from ringrift.registry import parse_reference
+    from ringrift.registry.references import parse_reference
 
     name = parse_config_name(config)
     source_hash = None
@@ -244,7 +245,7 @@ def promote(
 
     Self-play and training continue from a new champion. `ringrift rollback` undoes this.
     """
-    from ringrift.registry import parse_reference
+    from ringrift.registry.references import parse_reference
 
     name = parse_config_name(config)
     is_builtin = parse_reference(model, name).kind == "builtin"

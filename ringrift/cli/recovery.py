@@ -18,7 +18,7 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, json_result, print_json, warn
 from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.connection import format_target_options
+from ringrift.registry.connection import format_target_options
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.location.locate import locate_usable
 from ringrift.settings.location.paths import DEFAULT_PROFILE

@@ -13,8 +13,8 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.target import Target, open_client
-from ringrift.connection.addresses import is_user_directory
 from ringrift.present.table import format_fields
+from ringrift.registry.connection.addresses import is_user_directory
 from ringrift.settings.location.locate import Need, locate_usable
 from ringrift.settings.location.paths import DEFAULT_PROFILE
 

@@ -10,7 +10,7 @@ from ringrift.base.errors import UserError
 from ringrift.cli.main import build_parser
 from ringrift.cli.serve import check_host, read_token
 from ringrift.cli.shared.target import Target
-from ringrift.registry import parse_reference
+from ringrift.registry.references import parse_reference
 from ringrift.settings.profile import absolute_profile
 
 

@@ -152,7 +152,7 @@ def events(
     match: Annotated[str, Parameter(help="Show only events that contain all of these words.")] = "",
 ) -> None:
     """Show or follow events."""
-    from ringrift.connection.events import follow_events
+    from ringrift.registry.connection.events import follow_events
 
     if follow:
         exit_when_output_closes()

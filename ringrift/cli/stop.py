@@ -14,7 +14,7 @@ from ringrift.cli.shared.options import AsJson, Yes, parse_duration
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.submit import confirm_stop
 from ringrift.cli.shared.target import LOCAL_NODE, Target
-from ringrift.connection.addresses import is_user_directory
+from ringrift.registry.connection.addresses import is_user_directory
 from ringrift.settings.location.locate import Need, locate_usable
 
 

@@ -17,12 +17,12 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, warn
 from ringrift.cli.shared.streams import discard_output
-from ringrift.connection.addresses import load_proxy
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import Sentinel, is_running
 from ringrift.ops.startup import check_start, describe_standalone
 from ringrift.present.live_view import WATCHED_MODELS, LiveView
+from ringrift.registry.connection.addresses import load_proxy
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.location.locate import locate_usable
 
@@ -143,7 +143,7 @@ def _watch_node(client: "Client", sentinel: Sentinel | None, profile: str) -> No
     if sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
         import asyncio
 
-        from ringrift.connection.failover import find_node
+        from ringrift.registry.connection.failover import find_node
         from ringrift.tui.dashboard.run import attach
 
         find = partial(find_node, [client.address], load_proxy(profile))

@@ -33,9 +33,9 @@ from ringrift.cli.shared.options import (
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.submit import resolve_hash_prefix, submit, submit_action, submit_all
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.connection import format_target_options
 from ringrift.present.nodes import build_display_names
 from ringrift.present.work_report import fetch_work, format_work_detail, format_work_list
+from ringrift.registry.connection import format_target_options
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
 from ringrift.wire.views import ConfigMode, ModelQuery, ModelView, StatusView
@@ -234,7 +234,7 @@ def _resolve_opponent(target: Target, value: str, config: str) -> str:
     from ringrift import builtin
     from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
     from ringrift.engine.baselines import BASELINES
-    from ringrift.registry import is_model_reference
+    from ringrift.registry.references import is_model_reference
 
     baselines = (*BASELINES, *ANCHOR_SIMULATIONS)
     if value in baselines:

@@ -10,14 +10,14 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.base.format import plural
 from ringrift.client import Client, RefusedError
-from ringrift.connection import Warn
-from ringrift.connection.addresses import load_proxy
 from ringrift.node.data.backup.catalog import SnapshotSummary
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.receipt import read_last_location
 from ringrift.node.data.backup.repository import Repository
 from ringrift.ops import Reporter
 from ringrift.present.table import format_table
+from ringrift.registry.connection import Warn
+from ringrift.registry.connection.addresses import load_proxy
 from ringrift.settings.directory import NodePaths, read_profile_name
 from ringrift.settings.location.locate import locate
 from ringrift.settings.location.paths import DEFAULT_PROFILE

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
 from ringrift.base.writing import is_disk_full, remove_abandoned, write_private_file
-from ringrift.connection import format_target_options
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.create import (
@@ -41,6 +40,7 @@ from ringrift.ops.pairing import Pairing, choose_cluster
 from ringrift.ops.recovery import choose_root_path
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.ops.training_plan import describe_training, read_training_settings
+from ringrift.registry.connection import format_target_options
 from ringrift.settings.directory import (
     Identity,
     NodePaths,

@@ -25,7 +25,6 @@ from ringrift.client import (
 )
 from ringrift.client.known_nodes import save_join_urls
 from ringrift.client.renewal import replace_if_expired
-from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import (
     build_join_request,
@@ -46,6 +45,7 @@ from ringrift.ops.cluster_search import search_clusters
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import is_supervised, lock_for_setup
 from ringrift.ops.startup import explain_setup_errors
+from ringrift.registry.connection import Warn
 from ringrift.settings.directory import (
     Identity,
     NodePaths,

@@ -13,8 +13,8 @@ from ringrift.client import (
     NotRunningError,
     RefusedError,
 )
-from ringrift.connection import Warn
-from ringrift.connection.failover import NodeConnection
+from ringrift.registry.connection import Warn
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 POLL_INTERVAL_S = 1.0

@@ -23,7 +23,8 @@ from ringrift.ops.match_store import (
     uses_undecided_openings,
 )
 from ringrift.ops.models import load_model
-from ringrift.registry import ModelRegistry, is_model_reference
+from ringrift.registry.references import is_model_reference
+from ringrift.registry.registry import ModelRegistry
 from ringrift.stats.results import ResultsError
 from ringrift.stats.scores import build_histogram, confidence_interval
 from ringrift.train.games.player import check_baseline

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from ringrift.base.errors import as_user_error
 from ringrift.engine.config import Config
 from ringrift.ops import Reporter
-from ringrift.registry import ModelError, ModelRegistry, ResolvedModel
+from ringrift.registry.errors import ModelError
+from ringrift.registry.registry import ModelRegistry, ResolvedModel
 from ringrift.wire.job import Weights
 
 if TYPE_CHECKING:

@@ -19,14 +19,9 @@ from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.player.speed import estimate_simulation_s
-from ringrift.registry import (
-    ModelError,
-    ModelRegistry,
-    ResolvedModel,
-    is_model_reference,
-    parse_reference,
-)
-from ringrift.registry.references import rebase_reference
+from ringrift.registry.errors import ModelError
+from ringrift.registry.references import is_model_reference, parse_reference, rebase_reference
+from ringrift.registry.registry import ModelRegistry, ResolvedModel
 from ringrift.tui.play.advisors import Advice
 from ringrift.tui.play.saved import Settings, read_settings
 from ringrift.tui.play.seats import (

@@ -11,8 +11,6 @@ import httpx
 
 from ringrift.base.format import plural
 from ringrift.client import ClientError
-from ringrift.connection import Warn
-from ringrift.connection.failover import NodeConnection
 from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
 from ringrift.deploy.capacity.cluster import ClusterConnection, read_current_status
 from ringrift.deploy.capacity.provider_checks import Comparison, compare, find_tailscale_problems
@@ -24,6 +22,8 @@ from ringrift.deploy.capacity.providers import (
     find_accounts,
 )
 from ringrift.ops.scaling import publish_report
+from ringrift.registry.connection import Warn
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.fleet import Finding
 
 MIN_REPORT_TTL_S: Final = 600

@@ -14,7 +14,6 @@ from ringrift.base.quorum import count_quorum
 from ringrift.base.text import read_text
 from ringrift.base.writing import create_directory
 from ringrift.cluster.state.formats import FormatError
-from ringrift.connection import format_target_options
 from ringrift.deploy.root_key import exclude_from_git
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle import recovery
@@ -28,6 +27,7 @@ from ringrift.node.lifecycle.root_key import (
 from ringrift.node.net import credentials
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.ops import Reporter
+from ringrift.registry.connection import format_target_options
 from ringrift.settings.directory import NodePaths, lock_data_directory
 from ringrift.wire.certificates import Authority, CertificateError, root_fingerprint
 from ringrift.wire.decoding import convert

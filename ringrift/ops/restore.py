@@ -16,8 +16,6 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.writing import write_private_file
 from ringrift.cluster.state.state import ClusterState
-from ringrift.connection import format_target_options
-from ringrift.connection.addresses import load_proxy
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
 from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
@@ -49,6 +47,8 @@ from ringrift.ops.recovery import (
     load_root,
     parse_addresses,
 )
+from ringrift.registry.connection import format_target_options
+from ringrift.registry.connection.addresses import load_proxy
 from ringrift.settings.directory import NodePaths, PathError, lock_data_directory
 from ringrift.settings.location.contents import holds_node
 from ringrift.settings.location.locate import (

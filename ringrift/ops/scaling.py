@@ -11,7 +11,6 @@ import httpx
 import msgspec
 
 from ringrift.client import ClientError
-from ringrift.connection.failover import NodeConnection
 from ringrift.deploy.capacity.api_keys import ApiKeyError, read_api_key
 from ringrift.deploy.capacity.autoscaler import Autoscaler, Round
 from ringrift.deploy.capacity.backend import Backend
@@ -22,6 +21,7 @@ from ringrift.deploy.capacity.pool import Pool
 from ringrift.deploy.capacity.pool_file import PoolError, load_pool
 from ringrift.deploy.capacity.pool_report import build_report
 from ringrift.deploy.capacity.slurm import SlurmBackend
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.fleet import FleetReport
 
 OnRound = Callable[[Pool, Round, list[str]], None]

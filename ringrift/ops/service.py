@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ringrift.base.errors import UserError
-from ringrift.connection import Warn
 from ringrift.deploy import service
 from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
@@ -22,6 +21,7 @@ from ringrift.deploy.service_spec import (
 )
 from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
+from ringrift.registry.connection import Warn
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.profile import load_settings
 from ringrift.settings.variables import PUBLIC

@@ -9,9 +9,9 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.base.format import join_names
 from ringrift.base.paths import list_data_roots
-from ringrift.connection import Warn, format_target_options
 from ringrift.node.lifecycle import intent
 from ringrift.node.runtime.startup_errors import is_temporary
+from ringrift.registry.connection import Warn, format_target_options
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.location.contents import holds_standalone_node
 from ringrift.settings.location.locate import list_other_directories

@@ -12,7 +12,6 @@ from typing import Final, NoReturn
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
-from ringrift.connection.failover import NodeConnection
 from ringrift.deploy.capacity.autoscaler import Round
 from ringrift.deploy.capacity.pool import Pool
 from ringrift.deploy.capacity.pool_file import load_pool
@@ -30,6 +29,7 @@ from ringrift.deploy.upgrade import choose_followed_release, upgrade_fleet
 from ringrift.deploy.watch_report import REPORT_INTERVAL_S, WatchReporter, withdraw_report
 from ringrift.ops.providers import check_providers
 from ringrift.ops.scaling import scale_pool
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.fleet import WatchProblem
 from ringrift.wire.problems import kinds
 

@@ -15,7 +15,8 @@ from ringrift.player.analyzer_cache import AnalyzerCache
 from ringrift.player.levels import MIN_LEVEL, Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
-from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
+from ringrift.registry.errors import ModelReferenceError
+from ringrift.registry.registry import ModelRegistry, ResolvedModel
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.cpu.fused import is_small
 from ringrift.train.inference.evaluator import Device, resolve_device

@@ -1,5 +1,6 @@
-"""Find and read a cluster's models and games. This package imports neither PyTorch nor Numba.
+"""Find a node, and read its models and games. This package imports neither PyTorch nor Numba.
 
+- `connection`: locating a node, renewing the certificate and failing over.
 - `references`: the syntax of model references, and matching them against a list of models.
 - `registry`: `ModelRegistry`, which resolves a reference to a verified local file.
 - `sources`: running nodes and the data directory of a stopped node.
@@ -8,18 +9,3 @@
 - `evidence`: archived verdicts, and waiting for an endorsement.
 - `verification`: checking a promotion certificate against a cluster's root and members.
 """
-
-from ringrift.registry.errors import ModelError, ModelReferenceError, ModelUnavailableError
-from ringrift.registry.references import ModelReference, is_model_reference, parse_reference
-from ringrift.registry.registry import ModelRegistry, ResolvedModel
-
-__all__ = [
-    "ModelError",
-    "ModelReference",
-    "ModelReferenceError",
-    "ModelRegistry",
-    "ModelUnavailableError",
-    "ResolvedModel",
-    "is_model_reference",
-    "parse_reference",
-]

@@ -106,7 +106,7 @@ class ModelRegistry:
         """Select a node like the command-line options `--data`, `--url` and `--profile`."""
 
         def list_addresses() -> "list[Address]":
-            from ringrift.connection.addresses import locate_addresses
+            from ringrift.registry.connection.addresses import locate_addresses
 
             directory = None if data is None else Path(data)
             try:

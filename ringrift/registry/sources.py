@@ -16,9 +16,9 @@ from ringrift.client import (
     NotRunningError,
     RefusedError,
 )
-from ringrift.connection import Warn
-from ringrift.connection.failover import NodeConnection
 from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.registry.connection import Warn
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.registry.errors import (
     FileUnavailableError,
     ModelReferenceError,

@@ -11,14 +11,9 @@ import structlog
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.engine.config import CONFIGS
 from ringrift.player.speed import describe_slow_levels, estimate_simulation_s
-from ringrift.registry import (
-    ModelError,
-    ModelReferenceError,
-    ModelRegistry,
-    ModelUnavailableError,
-    ResolvedModel,
-    parse_reference,
-)
+from ringrift.registry.errors import ModelError, ModelReferenceError, ModelUnavailableError
+from ringrift.registry.references import parse_reference
+from ringrift.registry.registry import ModelRegistry, ResolvedModel
 from ringrift.serve.messages import ModelIdentity, ModelStatus
 from ringrift.wire.views import ModelView
 

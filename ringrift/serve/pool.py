@@ -11,7 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.registry import ModelReferenceError, ModelUnavailableError
+from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.serve.messages import Limits
 from ringrift.serve.tasks import AnswerRequest, LoadModel, Reply, Task
 from ringrift.serve.worker_process import Worker, WorkerError

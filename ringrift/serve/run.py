@@ -9,7 +9,8 @@ import structlog
 import trio
 
 from ringrift.node.net.server import ConnectionLimiter, serve
-from ringrift.registry import ModelError, ModelReferenceError, ResolvedModel
+from ringrift.registry.errors import ModelError, ModelReferenceError
+from ringrift.registry.registry import ResolvedModel
 from ringrift.serve.app import build_app
 from ringrift.serve.endpoints import Endpoints
 from ringrift.serve.follower import ModelFollower, identify

@@ -11,10 +11,10 @@ import pytest
 from ringrift import client as client_module
 from ringrift.cli.shared.target import Target
 from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError, known_nodes
-from ringrift.connection import failover
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import credentials
 from ringrift.ops import enrollment
+from ringrift.registry.connection import failover
 from ringrift.wire import certificates
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.join import JoinReply, Place, Token, write_token

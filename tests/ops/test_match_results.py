@@ -15,7 +15,7 @@ from ringrift.builtin import get_model_path
 from ringrift.ops.match import MatchRequest, _Match, expand_seatings, play_matches
 from ringrift.ops.match_runner import MatchPlan
 from ringrift.ops.match_store import load_parts, save_result
-from ringrift.registry import ModelRegistry
+from ringrift.registry.registry import ModelRegistry
 from ringrift.stats.results import ResultsError, append_raw, read_raw, summarise
 from ringrift.wire.job import EvaluationDone, Weights
 

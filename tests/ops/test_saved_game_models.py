@@ -8,7 +8,7 @@ import pytest
 from ringrift import builtin
 from ringrift.engine import trace
 from ringrift.ops.play import create_session
-from ringrift.registry import ModelRegistry
+from ringrift.registry.registry import ModelRegistry
 from ringrift.tui.play.session import Session
 
 

@@ -4,14 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
-from ringrift.registry import (
+from ringrift.registry.errors import ModelReferenceError
+from ringrift.registry.lineage import MAX_ANCESTORS, build_export_metadata
+from ringrift.registry.references import (
     ModelReference,
-    ModelReferenceError,
     is_model_reference,
     parse_reference,
+    select_model,
 )
-from ringrift.registry.lineage import MAX_ANCESTORS, build_export_metadata
-from ringrift.registry.references import select_model
 from ringrift.wire.views import ModelView
 from tests.support import dashboard
 

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from ringrift.client import node_socket_path
 from ringrift.node.model_list import save_model_list
-from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
 from ringrift.registry.cache import ModelCache
+from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
+from ringrift.registry.registry import ModelRegistry
 from ringrift.registry.sources import read_stopped_node
 from ringrift.settings.directory import (
     NodePaths,

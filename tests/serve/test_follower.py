@@ -6,12 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.engine.config import CONFIGS
-from ringrift.registry import (
-    ModelReferenceError,
-    ModelUnavailableError,
-    ResolvedModel,
-    parse_reference,
-)
+from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
+from ringrift.registry.references import parse_reference
+from ringrift.registry.registry import ResolvedModel
 from ringrift.serve.follower import FIRST_RETRY_DELAY_S, MAX_INITIAL_ATTEMPTS, ModelFollower
 
 

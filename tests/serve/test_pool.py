@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from ringrift.registry import ModelReferenceError, ModelUnavailableError
+from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.serve.messages import Limits, ModelIdentity
 from ringrift.serve.pool import LOAD_TIMEOUT_S, MAX_WAIT_S, UnavailableError, WorkerPool
 from ringrift.serve.tasks import AnswerRequest, LoadModel, Reply

@@ -119,7 +119,7 @@ def resolve_hash_prefix(target: Target, text: str, config: str | None) -> str:
 
     A hash prefix is left for the node to match, because games can outlive their model.
     """
-    from ringrift.registry import parse_reference
+    from ringrift.registry.references import parse_reference
 
     reference = parse_reference(text, config)
     if reference.kind == "hash" and reference.config == config:

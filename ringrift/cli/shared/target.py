@@ -15,8 +15,8 @@ from ringrift.settings.location.locate import Need
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client
-    from ringrift.connection.failover import NodeConnection
-    from ringrift.registry import ModelRegistry
+    from ringrift.registry.connection.failover import NodeConnection
+    from ringrift.registry.registry import ModelRegistry
 
 
 @Parameter(name="*")
@@ -37,13 +37,13 @@ class Target:
 
     def locate(self, need: Need = Need.ACCESS) -> "list[Address]":
         """Return the preferred address, followed by the failover candidates."""
-        from ringrift.connection.addresses import locate_addresses
+        from ringrift.registry.connection.addresses import locate_addresses
 
         return locate_addresses(self.profile, self.data, self.url, warn, need)
 
     def create_connection(self, need: Need = Need.ACCESS) -> "NodeConnection":
         """Return an unopened connection, which the caller must close."""
-        from ringrift.connection.failover import NodeConnection
+        from ringrift.registry.connection.failover import NodeConnection
 
         return NodeConnection(self.locate(need), warn, probe=self.url is None)
 
@@ -57,7 +57,7 @@ def open_connection(target: Target, need: Need = Need.CONNECTION) -> Generator["
     with closing(target.create_connection(need)) as connection:
         yield connection
     if target.url is not None:
-        from ringrift.connection.addresses import remember_address
+        from ringrift.registry.connection.addresses import remember_address
 
         remember_address(connection.addresses[0])
 
@@ -71,7 +71,7 @@ def open_client(target: Target) -> Generator["Client"]:
 
 def open_registry(target: Target, need: Need = Need.ACCESS) -> "ModelRegistry":
     """Open the target's models and games. The node is contacted only if the registry needs it."""
-    from ringrift.registry import ModelRegistry
+    from ringrift.registry.registry import ModelRegistry
 
     def report_stopped(data: Path) -> None:
         print_note(f"The node is not running; reading {data}.")

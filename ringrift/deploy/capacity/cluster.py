@@ -4,8 +4,8 @@ import hashlib
 from typing import Final, NamedTuple, Protocol
 
 from ringrift.client import Client, ClientError, InvalidResponseError
-from ringrift.connection.failover import NodeConnection
 from ringrift.deploy.capacity.policy import ClusterSnapshot, Worker
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.actions import CreateToken, RevokeToken, SetNodeMode
 from ringrift.wire.join import read_token
 from ringrift.wire.views import StatusView

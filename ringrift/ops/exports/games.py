@@ -12,9 +12,9 @@ from ringrift.ops import Reporter
 from ringrift.ops.exports.output_file import check_output_path, create_output_file
 from ringrift.ops.models import announce_compilation
 from ringrift.present.game_report import NO_GAMES
-from ringrift.registry import ModelRegistry
 from ringrift.registry.errors import FileUnavailableError
 from ringrift.registry.games import SelectedShard, read_games
+from ringrift.registry.registry import ModelRegistry
 
 if TYPE_CHECKING:
     from ringrift.train.data.shards import GameRecord, ShardHeader

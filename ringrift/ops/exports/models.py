@@ -15,10 +15,10 @@ from ringrift.ops.exports.output_file import (
     choose_output_path,
     create_output_file,
 )
-from ringrift.registry import ModelReference, ModelRegistry
 from ringrift.registry.evidence import obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
-from ringrift.registry.registry import read_model_file
+from ringrift.registry.references import ModelReference
+from ringrift.registry.registry import ModelRegistry, read_model_file
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import stream_export
 from ringrift.wire.views import ModelQuery

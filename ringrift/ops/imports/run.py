@@ -22,7 +22,8 @@ from ringrift.ops.imports.games import GameImporter
 from ringrift.ops.imports.importer import RETRYABLE, DuplicateError, Importer, NotImportedError
 from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.ops.imports.labels import MAX_LABEL_CHARS, label_directory, normalize_label
-from ringrift.registry import ModelReferenceError, parse_reference
+from ringrift.registry.errors import ModelReferenceError
+from ringrift.registry.references import parse_reference
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.location.paths import REPLACED_PREFIX
 from ringrift.train.base.header import HeaderError

@@ -20,7 +20,6 @@ from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.cluster.state.formats import NEWEST
-from ringrift.connection.failover import NodeConnection
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.ops.exports.output_file import choose_output_path, create_output_file
@@ -31,6 +30,7 @@ from ringrift.ops.support.archive import (
     SupportArchive,
     sanitize_file_name,
 )
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.settings.directory import read_identity, read_profile_name
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import redact_settings

@@ -1,4 +1,4 @@
-"""Keep the dashboard's client attached to the node that `ringrift.connection` selects."""
+"""Keep the dashboard's client attached to the node that `ringrift.registry.connection` selects."""
 
 import asyncio
 import threading
@@ -16,7 +16,7 @@ from ringrift.client import (
     RefusedError,
     Remote,
 )
-from ringrift.connection import MAX_CONNECTION_AGE_S
+from ringrift.registry.connection import MAX_CONNECTION_AGE_S
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import StatusView
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from ringrift.base.writing import atomic_write
 from ringrift.client import Address, AsyncClient, Client, ClientError
-from ringrift.connection import Warn
 from ringrift.present.status_summary import format_summary
+from ringrift.registry.connection import Warn
 from ringrift.tui.dashboard import queries
 from ringrift.tui.dashboard.connection import Connection
 from ringrift.tui.dashboard.panels.join_requests import draw_join_banner

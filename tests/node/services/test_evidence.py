@@ -26,7 +26,7 @@ from ringrift.node.net import credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.services.evidence import Endorser, EvidenceWriter
 from ringrift.present.certification import describe_basis
-from ringrift.registry import ModelUnavailableError
+from ringrift.registry.errors import ModelUnavailableError
 from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire import certificates

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.client import CredentialsError, NotRunningError, RefusedError, Remote, renewal
-from ringrift.connection import MAX_CONNECTION_AGE_S, failover
+from ringrift.registry.connection import MAX_CONNECTION_AGE_S, failover
 from ringrift.tui.dashboard import queries
 from ringrift.tui.dashboard.changes import describe_changes
 from ringrift.tui.dashboard.connection import RETURN_INTERVAL_S, Connection

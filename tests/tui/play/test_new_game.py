@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.ops.play import create_session
-from ringrift.registry import ModelRegistry
+from ringrift.registry.registry import ModelRegistry
 from ringrift.tui.play.controller import Controller
 from tests.support.play import ScriptedAdvisor, click, new_session, press, read_screen
 

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ringrift.client import Address, Client, ClientError, NotRunningError
-from ringrift.connection import Warn
-from ringrift.connection.failover import NodeConnection
+from ringrift.registry.connection import Warn
+from ringrift.registry.connection.failover import NodeConnection
 from ringrift.wire.views import EventView
 
 RECONNECT_INTERVAL_S: Final = 1.0

@@ -6,9 +6,9 @@ from itertools import islice
 import pytest
 
 from ringrift.client import NotRunningError, RefusedError
-from ringrift.connection import events, failover
-from ringrift.connection.events import follow_events
-from ringrift.connection.failover import MAX_CONNECTION_AGE_S, NodeConnection
+from ringrift.registry.connection import events, failover
+from ringrift.registry.connection.events import follow_events
+from ringrift.registry.connection.failover import MAX_CONNECTION_AGE_S, NodeConnection
 from tests.support import dashboard
 from tests.support.dashboard import change
 

@@ -10,8 +10,8 @@ from typing import TypeVar
 from ringrift.client import Address, Client, ClientError, NotRunningError, RefusedError, Remote
 from ringrift.client.known_nodes import list_candidate_urls, list_fallback_urls
 from ringrift.client.racing import race
-from ringrift.connection import MAX_CONNECTION_AGE_S, Warn
-from ringrift.connection.addresses import remember_address
+from ringrift.registry.connection import MAX_CONNECTION_AGE_S, Warn
+from ringrift.registry.connection.addresses import remember_address
 from ringrift.settings.directory import NodePaths
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.views import StatusView

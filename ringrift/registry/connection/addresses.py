@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ringrift.connection import Warn
+from ringrift.registry.connection import Warn
 from ringrift.settings.location.contents import holds_user_credentials
 from ringrift.settings.location.locate import Need, locate_usable
 from ringrift.settings.location.paths import NodePaths
