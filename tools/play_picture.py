@@ -6,12 +6,12 @@ from textual.pilot import Pilot
 
 from ringrift import builtin
 from ringrift.engine.trace import new_start
-from ringrift.ops.play import open_builtin
 from ringrift.tui.dashboard.svg import position_text
 from ringrift.tui.play.app import PlayApp
 from ringrift.tui.play.controller import Controller
 from ringrift.tui.play.seats import HUMAN, choose_fair_seat
 from ringrift.tui.play.session import Session
+from ringrift.tui.play.startup import open_builtin
 
 PICTURE = Path(__file__).parents[1] / "docs/pictures/play-hex8.svg"
 LEVEL = 3

@@ -92,7 +92,12 @@ def play(
     is_interactive = sys.stdin.isatty() and sys.stdout.isatty() and not moves
     with _starting_up(is_interactive), as_user_error(EngineError):
         from ringrift.engine.trace import load as load_trace
-        from ringrift.ops.play import create_session, is_shard, load_shard_game, restore_session
+        from ringrift.tui.play.startup import (
+            create_session,
+            is_shard,
+            load_shard_game,
+            restore_session,
+        )
 
         trace = None
         from_shard = load is not None and is_shard(load)
@@ -134,7 +139,7 @@ def _starting_up(is_interactive: bool) -> Generator[None]:
         gc.disable()  # Imports leave little garbage. The screen enables it again.
     from ringrift.engine.compiler.jit import has_cached_kernels
     from ringrift.ops.models import announce_compilation
-    from ringrift.ops.play import compile_moves
+    from ringrift.tui.play.startup import compile_moves
 
     if not is_interactive or has_cached_kernels():
         announce_compilation(Console())
@@ -162,8 +167,8 @@ def _report_compilation(finished: threading.Event) -> None:
 
 
 def _run_full_screen(session: "Session") -> None:
-    from ringrift.ops.play import open_builtin
     from ringrift.tui.play.app import run_full_screen
+    from ringrift.tui.play.startup import open_builtin
 
     code = run_full_screen(session, not os.environ.get("NO_COLOR"), open_builtin)
     if not sys.stdout.isatty():  # The terminal was closed.

@@ -13,12 +13,12 @@ from ringrift.base.text import read_input_lines
 from ringrift.builtin import get_model_path, ladder
 from ringrift.cli.shared.target import Target, open_registry
 from ringrift.engine.config import CONFIGS
-from ringrift.ops.play import resolve_models
 from ringrift.registry.errors import ModelReferenceError
 from ringrift.registry.references import is_model_reference
 from ringrift.registry.registry import ModelRegistry
 from ringrift.serve.follower import ModelFollower
 from ringrift.train.base.model_export import inspect_model_file
+from ringrift.tui.play.startup import resolve_models
 from tests.support.cli import ringrift
 from tests.support.registry import stopped_node
 

@@ -222,7 +222,7 @@ def test_fix_rebuilds_damaged_and_missing_kernels(
         shutil.copytree(folder, cache / folder.name)
     for group in kernel_status.GROUPS[:-1]:
         (cache / kernel_status.marker_path(group).name).touch()
-    damaged = next(cache.glob("*/engine/jit.copy-*.1.nbc"))
+    damaged = next(cache.glob("*/compiler/jit.copy-*.1.nbc"))
     other_build = cache / ("0" * 64) / "engine" / damaged.name
     other_build.parent.mkdir(parents=True)
     for path in (damaged, other_build):

@@ -148,7 +148,7 @@ def test_shard_game_is_replayed_and_never_overwritten(run, tmp_path):
 def test_saved_game_restores_settings_unless_overridden(
     run, tmp_path, monkeypatch, first, resumed, expected
 ):
-    monkeypatch.setattr("ringrift.ops.play.ModelAdvisor", lambda _: ScriptedAdvisor())
+    monkeypatch.setattr("ringrift.tui.play.startup.ModelAdvisor", lambda _: ScriptedAdvisor())
     saved = tmp_path / "game.jsonl"
     run(f"1\n>\nw\nr\ns {saved}\n", seats="human,builtin", seed=1, **first)
     assert "Save first" not in run("q\n", load=saved, **resumed)

@@ -29,8 +29,8 @@ def _find_origin(module: ModuleType, name: str) -> ModuleType:
 class ConstantPatcher:
     """Overrides a module's constants for one test, also in the modules that import them.
 
-    An example is `bounds("ringrift.cluster.state.members", MAX_MEMBERS=4)`. Unrelated constants with
-    the same name keep their values.
+    An example is `bounds("ringrift.cluster.state.members", MAX_MEMBERS=4)`. Unrelated constants
+    with the same name keep their values.
     """
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:

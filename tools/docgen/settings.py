@@ -1,12 +1,6 @@
-"""Generate docs/reference/settings.md from the settings types.
-
-    python -m tools.docgen.settings > docs/reference/settings.md
-
-A test checks that the committed page is up to date.
-"""
+"""Render the settings page from the settings types."""
 
 import inspect
-import sys
 
 from ringrift.settings.schema import SECTIONS, Section, describe_fields
 from ringrift.settings.variables import variable_name
@@ -56,7 +50,3 @@ def _render_section(section: str, kind: type[Section]) -> str:
     if aliases:
         lines += ["", "| Alias | Setting | Variable |", "| --- | --- | --- |", *aliases]
     return "\n".join(lines) + "\n"
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render_settings_page())

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.ops.play import create_session
 from ringrift.registry.registry import ModelRegistry
 from ringrift.tui.play.controller import Controller
+from ringrift.tui.play.startup import create_session
 from tests.support.play import ScriptedAdvisor, click, new_session, press, read_screen
 
 

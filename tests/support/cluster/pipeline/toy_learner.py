@@ -1,7 +1,7 @@
 """A simulated learner with known strength, driven by the real controllers in virtual time.
 
-``python -m tests.support.cluster.pipeline.toy_learner --seeds 24`` prints, for each strategy, the time
-until all three configurations have a champion at the target Elo.
+``python -m tests.support.cluster.pipeline.toy_learner --seeds 24`` prints, for each strategy, the
+time until all three configurations have a champion at the target Elo.
 
 Elo grows with the games that a lineage has seen, at a different rate per configuration. Training
 results are noisy, and an occasional job causes a regression that its descendants recover from

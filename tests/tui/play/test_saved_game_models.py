@@ -7,9 +7,9 @@ import pytest
 
 from ringrift import builtin
 from ringrift.engine import trace
-from ringrift.ops.play import create_session
 from ringrift.registry.registry import ModelRegistry
 from ringrift.tui.play.session import Session
+from ringrift.tui.play.startup import create_session
 
 
 def open_session(seats: str | None = None, saved: Path | None = None) -> Session:
