@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from ringrift.train.data.dataset import (
     TD_LAMBDA_PER_ROUND,
     compute_td_targets,
-    n_step_value_targets,
     rank_shares,
     surprise_weights,
     win_probabilities,
@@ -51,16 +50,6 @@ def test_outcome_fades_from_the_value_target_at_the_same_rate_per_round(players)
     assert targets[0, 0] == pytest.approx(TD_LAMBDA_PER_ROUND**10, rel=1e-3)
     assert targets[-1, 0] > 0.9 and (np.diff(targets[:, 0]) > 0).all()
     assert compute_td_targets(ten_rounds[:0], outcome).shape == (0, players)
-
-
-def test_released_n_step_target_looks_two_turns_per_player_ahead():
-    turns = np.array([1, 1, 2, 4, 5, 6, 8])
-    chances = np.arange(14, dtype=np.float32).reshape(7, 2)
-    outcome = np.array([0, 1], np.float32)
-    later = n_step_value_targets(turns, chances, outcome)
-    # Turns 1, 2 and 4 use turns 5, 6 and 8. Later turns use the outcome.
-    np.testing.assert_array_equal(later[:4], chances[[4, 4, 5, 6]])
-    np.testing.assert_array_equal(later[4:], np.tile(outcome, (3, 1)))
 
 
 def test_half_of_policy_loss_weight_is_proportional_to_kl_divergence():
