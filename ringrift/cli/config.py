@@ -8,16 +8,16 @@ ringrift config unset pipeline.batch_size
 ringrift config history pipeline.batch_size
 """
 
-import difflib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import join_names
 from ringrift.cli.shared.options import AsJson, Profile
-from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.submit import require_upgraded_node, submit_action
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present import text
@@ -54,7 +54,7 @@ def set_values(
     """Change cluster settings. The values persist across restarts and leader changes."""
     if not settings:
         raise UserError("Expected at least one setting, such as pipeline.learning_rate=0.002")
-    _submit_settings(target, dict(map(_parse_assignment, settings)), as_json)
+    _submit_settings(target, _parse_values(settings), as_json)
 
 
 @app.command(name="import")
@@ -71,6 +71,8 @@ def import_profile(
     }
     if not values:
         raise UserError(f"{profile} has no cluster settings in [pipeline] or [promotion]")
+    if others := [display_name(name) for name in origins if name not in values]:
+        warn(f"Skipping {join_names(others)}, which each node reads from its own profile.")
     _submit_settings(target, values, as_json)
 
 
@@ -146,7 +148,10 @@ def _find_setting(view: SettingsView, name: str) -> SettingView:
     settings = {setting.name: setting for setting in view.settings}
     key = stored_name(name.lower())
     if key not in settings:
-        raise UserError(f"Unknown cluster setting {name!r}{_suggest_name(name, list(settings))}")
+        from ringrift.settings.assignments import suggest_setting
+
+        hint = suggest_setting(name, list(map(display_name, settings)))
+        raise UserError(f"Unknown cluster setting {name!r}{hint}")
     return settings[key]
 
 
@@ -155,30 +160,19 @@ def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> N
     submit_action(target, ShareSettings(values=tuple(stored.items())), as_json=as_json)
 
 
-def _parse_assignment(assignment: str) -> tuple[str, str]:
-    """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
+def _parse_values(assignments: Sequence[str]) -> dict[str, str]:
+    """Parse `section.field=value` arguments into JSON by name."""
     from ringrift.cluster.pipeline.shared import list_shared_values
+    from ringrift.settings.assignments import parse_assignments
     from ringrift.settings.profile import parse_setting_value
     from ringrift.settings.schema import InvalidValueError, Settings
 
-    name, equals, value = assignment.partition("=")
-    name = name.strip().lower()
-    if not equals:
-        raise UserError(f"Invalid assignment {assignment!r}: expected section.field=value")
-    known = [each for each, _ in list_shared_values(Settings(profile=""))]
-    if stored_name(name) not in known:
-        raise UserError(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}")
-    try:
+    known = [display_name(name) for name, _ in list_shared_values(Settings(profile=""))]
+    values: dict[str, str] = {}
+    for name, value in parse_assignments(assignments, known, "cluster setting").items():
         section, _, field = name.partition(".")
-        return name, msgspec.json.encode(parse_setting_value(section, field, value)).decode()
-    except InvalidValueError as error:
-        raise UserError(f"{name}: {error.reason}") from error
-
-
-def _suggest_name(name: str, known: list[str]) -> str:
-    close = difflib.get_close_matches(name, map(display_name, known), n=1, cutoff=0.5)
-    return (
-        f"; did you mean {close[0]}?"
-        if close
-        else "; list the settings with `ringrift config show`"
-    )
+        try:
+            values[name] = msgspec.json.encode(parse_setting_value(section, field, value)).decode()
+        except InvalidValueError as error:
+            raise UserError(f"{name}: {error.reason}") from error
+    return values

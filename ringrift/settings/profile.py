@@ -37,6 +37,7 @@ from ringrift.wire.setting_names import display_field, stored_field
 MAX_PROFILE_BYTES = MIB
 MAX_ECHOED_CHARS = 80
 EXTENDS = "extends"
+COMMAND_LINE = "command line"
 
 
 def profile_directories() -> tuple[Path, ...]:
@@ -89,15 +90,20 @@ _RawFields = dict[str, tuple[object, str]]
 """The unvalidated value and the origin of each field, by stored name."""
 
 
-def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
-    """Read a profile, then apply `env` (``RINGRIFT_HTTP_PORT=…``).
+def load_settings(
+    profile: str | Path, env: Mapping[str, str], assignments: Mapping[str, str] | None = None
+) -> Settings:
+    """Read a profile, then apply `env` (``RINGRIFT_HTTP_PORT=…``) and `parse_assignments`' result.
 
-    Raises `SettingsError` if the profile or a variable is invalid.
+    Raises `SettingsError` if the profile, a variable or an assignment is invalid.
     """
     path = resolve_profile_path(str(profile))
     sections = _read_profile(path)
     for name, (section, field) in find_setting_variables(env).items():
         sections[section][field] = (env[name], f"variable {name}")
+    for name, text in (assignments or {}).items():
+        section, _, field = name.partition(".")
+        sections[section][stored_field(section, field)] = (text, COMMAND_LINE)
     if "configs" in sections["pipeline"]:
         sections["pipeline"].pop("initial_configs", None)
     built: dict[str, Any] = {
@@ -178,6 +184,8 @@ def _find_origin(
     A conflict is attributed to the override that introduced it.
     """
     origins = [sections[section][field][1] for field in fields if field in sections[section]]
+    if COMMAND_LINE in origins:
+        return COMMAND_LINE
     origins.sort(key=lambda o: 0 if o.startswith("variable ") else 2 - o.startswith(f"{profile}:"))
     return origins[0] if origins else profile
 
@@ -326,8 +334,24 @@ def _parse_text(hint: object, text: str) -> object:
     inner = typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
     if str not in (inner, *typing.get_args(inner)):  # paths must not be normalized
         text = normalize_input(text)
+    if inner in (int, float):
+        _reject_ambiguous_number(text.strip(), is_integer=inner is int)
     if bool in typing.get_args(inner):
         return {"true": True, "1": True, "false": False, "0": False}.get(text.strip().lower(), text)
     if typing.get_origin(inner) is tuple:
         return [part.strip() for part in text.split(",") if part.strip()]
     return text
+
+
+def _reject_ambiguous_number(text: str, *, is_integer: bool) -> None:
+    """Raise `ValidationError` for a separator, whose meaning depends on the writer's country."""
+    if re.fullmatch(r"-?[0-9.,]+ ?%", text):
+        raise msgspec.ValidationError(f"{text!r} is a percentage; write a fraction, such as 0.05")
+    if is_integer and re.fullmatch(r"-?[0-9]+([.,' _][0-9]+)+", text):
+        raise msgspec.ValidationError(
+            f"{text!r} has a separator; expected a whole number with only digits, such as 250000"
+        )
+    if re.fullmatch(r"-?[0-9.]*,[0-9.,]+", text):
+        raise msgspec.ValidationError(
+            f"{text!r} has a comma; use a decimal point and no other separator, as in 1500.5"
+        )
