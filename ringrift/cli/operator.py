@@ -24,6 +24,7 @@ from ringrift.cli.shared.submit import (
 )
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.wire import actions
+from ringrift.wire.impact import find_revocation_obstacle
 from ringrift.wire.join import Role, Timing
 
 operator = App(name="operator", help="Manage voters, roles, timing and disaster recovery.")
@@ -113,6 +114,9 @@ def revoke(
             allow_leading_hyphen=True,
         ),
     ] = None,
+    force: Annotated[
+        bool, Parameter(help="Revoke a running node even if it has the only copy of a file.")
+    ] = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
@@ -121,6 +125,8 @@ def revoke(
         status = client.status()
         given = member
         member = expand_display_name(status, member)
+        if not force and (obstacle := find_revocation_obstacle(status, member)):
+            raise UserError(f"{obstacle} Nothing was changed", exit_code=1)
         members = [each for each in status.members if member in (each.id, each.name)]
         if len(members) == 1 and members[0].id in status.voters:
             demote = f"ringrift operator role {members[0].id} node"

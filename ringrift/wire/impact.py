@@ -235,6 +235,18 @@ def describe_files_at_risk(node: str, files: FilesAtRiskView) -> str:
     return f"{text}, and no other node can take over. First {files.obstacle}"
 
 
+def find_revocation_obstacle(status: StatusView, member: str) -> str | None:
+    """Return why revoking a running node would lose files that a drain can still save, or None."""
+    node = _find_node(status, member)
+    if node is None or node.files_at_risk is None or is_unreachable(node) or node.quarantined:
+        return None
+    reason = describe_files_at_risk(node.name, node.files_at_risk)
+    return (
+        f"{reason}. Run `ringrift drain {node.id}` before you revoke it. If it is compromised, "
+        f"run `ringrift operator revoke {node.id} --force`."
+    )
+
+
 def find_drain_obstacle(node: NodeView) -> str | None:
     """Return why a node's files cannot be copied to a node that is staying, or None."""
     files = node.files_at_risk

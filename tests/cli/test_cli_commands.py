@@ -28,7 +28,7 @@ from ringrift.wire.actions import (
     SetNodeMode,
     ShareSettings,
 )
-from ringrift.wire.views import EventView, SettingsView, SettingView, StatusView
+from ringrift.wire.views import EventView, FilesAtRiskView, SettingsView, SettingView, StatusView
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import FakeNode, fake_node
@@ -334,6 +334,29 @@ def test_revoke_does_not_prompt_without_a_terminal(node: FakeNode, data: Path) -
     done = ringrift("operator", "revoke", "n-22c4", "--data", data)
     assert done.returncode == 0, done.stderr
     assert node.actions == [RevokeMember(member="n-22c4")]
+
+
+@pytest.mark.parametrize(
+    ("changes", "options", "is_revoked"),
+    [
+        ({}, (), False),
+        ({}, ("--confirm", "n-22c4"), False),
+        ({}, ("--force",), True),
+        ({"alive": False}, (), True),
+        ({"quarantined": True}, (), True),
+    ],
+)
+def test_revoke_keeps_files_that_a_drain_could_save(node, data, changes, options, is_revoked):
+    files = FilesAtRiskView(1, ("shard 12",), None)
+    nodes = [
+        msgspec.structs.replace(it, files_at_risk=files, **changes) if it.id == "n-22c4" else it
+        for it in dashboard.CLUSTER.nodes
+    ]
+    node.status = msgspec.structs.replace(dashboard.CLUSTER, nodes=tuple(nodes))
+    done = ringrift("operator", "revoke", "n-22c4", *options, "--data", data)
+    assert done.returncode == (0 if is_revoked else 1), done.stderr
+    assert bool(node.actions) is is_revoked
+    assert is_revoked or "shard 12" in done.stderr
 
 
 def test_config_show_lists_settings_and_import_applies_a_profile(

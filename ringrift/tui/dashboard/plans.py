@@ -12,7 +12,7 @@ from ringrift.tui.dashboard import queries
 from ringrift.tui.dashboard.setting_values import format_value
 from ringrift.tui.dashboard.state import ClusterData
 from ringrift.wire import actions as api
-from ringrift.wire.impact import action_warnings, find_obstacle
+from ringrift.wire.impact import action_warnings, find_obstacle, find_revocation_obstacle
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
 
@@ -177,6 +177,9 @@ def plan_remove_voter(data: ClusterData, members: Sequence[str]) -> Plan:
 
 
 def plan_revoke(data: ClusterData, members: Sequence[str]) -> Plan:
+    for member in members:
+        if obstacle := find_revocation_obstacle(data.status, member):
+            raise NotApplicableError(obstacle)
     losses = [loss for m in data.status.members if m.id in members for loss in m.warnings]
     return Plan(
         [api.RevokeMember(member=member) for member in members],

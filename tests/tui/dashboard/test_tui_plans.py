@@ -1,11 +1,15 @@
 """The requests and confirmations of dashboard actions."""
 
+import dataclasses
+
 import pytest
+from msgspec.structs import replace
 
 from ringrift.tui.dashboard import plans
 from ringrift.tui.dashboard.commands import parse_command
 from ringrift.tui.dashboard.setting_values import parse_value
 from ringrift.wire import actions as api
+from ringrift.wire.views import FilesAtRiskView
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import get_model_hash, get_node_id
 
@@ -76,6 +80,15 @@ def test_warnings_consider_all_marked_nodes_together(cluster, safe, unsafe, warn
     assert not plans.list_warnings(cluster.status(), plan(cluster, safe).requests)
     (message,) = plans.list_warnings(cluster.status(), plan(cluster, unsafe).requests)
     assert warning in message
+
+
+def test_running_node_with_the_only_copy_of_a_file_is_not_revoked(cluster):
+    data = PureDashboard(cluster).data
+    files = FilesAtRiskView(1, ("shard 12",), None)
+    nodes = tuple(replace(node, files_at_risk=files) for node in data.status.nodes)
+    data = dataclasses.replace(data, status=replace(data.status, nodes=nodes))
+    with pytest.raises(plans.NotApplicableError, match="shard 12"):
+        plans.plan_revoke(data, [FORGE])
 
 
 def test_attached_node_is_restarted_last(cluster):
