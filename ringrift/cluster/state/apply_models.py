@@ -276,7 +276,7 @@ def _store_titles(tables: Tables, config: str, titles: Titles, stored: Text) -> 
     reason = str(stored)
     before = get_titles(tables.configs, config)
     for name, title in titles.items():
-        set_title(tables.configs, config, name, title)
+        set_title(tables, config, name, title)
     champion = titles[CHAMPION].holder
     served = titles[CPU_CHAMPION].holder
     events: list[AnyEvent] = []

@@ -208,6 +208,9 @@ REJECTED_COPIES = 19
 DEEP_SELFPLAY = 19
 """A self-play item names its search rule."""
 
+SERVED_HISTORY = 19
+"""The CPU title remembers every former holder that still has a row."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 

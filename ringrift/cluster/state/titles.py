@@ -29,6 +29,7 @@ from ringrift.cluster.state.formats import (
     INHERITED_WEIGHTS,
     REJECTED_COPIES,
     SAFE_OPERATIONS,
+    SERVED_HISTORY,
     STORED_TITLES,
     TITLES,
 )
@@ -120,10 +121,15 @@ def list_holders(configs: Configs, config: str) -> list[str]:
     return [title.holder for title in get_titles(configs, config).values() if title.holder]
 
 
-def set_title(configs: Configs, config: str, name: TitleName, title: Title) -> None:
+def set_title(tables: Tables, config: str, name: TitleName, title: Title) -> None:
     """Store a title. A history that has always been empty is omitted, as in older formats."""
+    configs = tables.configs
     row = configs.rows[config]
     former = title.former[-MAX_FORMER_HOLDERS:]
+    if name == CPU_CHAMPION and tables.parameters.current.format >= SERVED_HISTORY:
+        # Beside a GPU champion, a model's verdict does not show that it was served.
+        older = title.former[:-MAX_FORMER_HOLDERS]
+        former = (*(it for it in older if it in tables.models.rows), *former)
     has_history = bool(former or title.rolled_back)
     if name == CHAMPION:
         configs.rows[config] = replace(
@@ -153,7 +159,7 @@ def replace_holder(
     untested = tuple(it for it in untested if it != model)
     if model is not None and is_untested:
         untested = (*untested, model)
-    set_title(tables.configs, config, name, Title(model, former, rolled_back, untested))
+    set_title(tables, config, name, Title(model, former, rolled_back, untested))
 
 
 def fill_cpu_titles(tables: Tables) -> None:
@@ -171,7 +177,7 @@ def fill_cpu_titles(tables: Tables) -> None:
         elif title.holder is not None:
             earlier = (it for it in small if it != title.holder and it not in title.former)
             title = title._replace(former=(*earlier, *title.former))
-        set_title(tables.configs, config, CPU_CHAMPION, title)
+        set_title(tables, config, CPU_CHAMPION, title)
 
 
 def plan_rollback(

@@ -47,6 +47,8 @@ It holds the largest training window of all twelve configurations, and takes abo
 """
 MAX_KEPT_MODELS = 3_600
 """Model limit, shared by all configurations, above which the older half is thinned out."""
+MAX_SERVED_MODELS = 4_800
+"""Former champions are thinned only beyond this number, with which the model table cannot fill."""
 MAX_REPAIR_S = 14 * 86_400
 """How long withdrawn games are kept while their node stays quarantined."""
 
@@ -162,7 +164,7 @@ def _retire_shards(
 def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     """Select older models for removal, and leave an evenly spaced Elo curve.
 
-    Half of a configuration's quota is for the newest models, and most of the rest for champions.
+    Half of a configuration's quota is for the newest models. Former champions have their own quota.
     Transferred models are kept, because they record where their descendants came from. So are
     their sources, with which `seeding` compares newer champions.
     """
@@ -178,10 +180,13 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
         for model in models[: -(share // 2)]
         if model.verdict is not None and model.transferred_from is None
     ]
-    champions = [model for model in older if model.promoted]
-    rated = [model for model in older if model.matches and not model.promoted]
-    surplus = [model for model in older if not model.matches and not model.promoted][1::2]
-    surplus += _select_densest(champions, 3 * share // 8) + _select_densest(rated, share // 8)
+    served = {model.sha256 for model in state.list_served_models()}
+    others = [model for model in older if model.sha256 not in served]
+    surplus = [model for model in others if not model.matches][1::2]
+    surplus += _select_densest([model for model in others if model.matches], share // 8)
+    if len(served) > MAX_SERVED_MODELS:
+        champions = [model for model in older if model.sha256 in served]
+        surplus += _select_densest(champions, MAX_SERVED_MODELS // len(state.configs.rows))
     # A track that is waiting for a GPU continues from its newest model.
     newest = {model.track: model.sha256 for model in models}.values()
     sources = {

@@ -8,6 +8,7 @@ from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.files import RATING_OPPONENTS
 from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.cluster.state.models import Verdict
+from ringrift.cluster.state.titles import MAX_FORMER_HOLDERS
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.settings.schema import PipelineSettings
@@ -137,8 +138,28 @@ def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatc
     assert len(left) <= 8 and {models[8], *models[-4:]} <= set(left)
 
 
-def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
+@pytest.mark.parametrize("title", ["champion", "cpu-champion"])
+def test_served_models_outlast_the_quota_of_other_models(bounds, title):
     bounds("ringrift.cluster.pipeline.training.retirement", MAX_KEPT_MODELS=8)
+    ledger = ledger_with_nodes()
+    served = [ledger.publish(10)]
+    win_promotion(ledger, served[0])
+    for number in range(11, 20 + MAX_FORMER_HOLDERS):
+        model = ledger.publish(number)
+        if title == "champion":
+            win_promotion(ledger, model)
+        else:
+            ledger.do(c.SetCpuChampion(config=CONFIG, model=model, previous=served[-1], reason=""))
+            verdict = Verdict("rejected", served[0], (), "")
+            ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
+        served.append(model)
+        for command in retire(ledger.state, SETTINGS, 0, 0):
+            ledger.do(command)
+    assert {file.sha256 for file in ledger.state.needed_files()} >= set(served)
+
+
+def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
+    bounds("ringrift.cluster.pipeline.training.retirement", MAX_KEPT_MODELS=8, MAX_SERVED_MODELS=3)
     ledger = ledger_with_nodes()
     for number in range(10, 90):
         model = ledger.publish(number)
