@@ -8,8 +8,13 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from ringrift.base.config_names import count_players
 from ringrift.cluster.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.cluster.pipeline.cluster.tracks import architecture_name, architectures_differ
+from ringrift.cluster.pipeline.cluster.tracks import (
+    architecture_name,
+    architectures_differ,
+    is_gpu_model,
+)
 from ringrift.cluster.state.commands import AddWork, truncate_reason
 from ringrift.cluster.state.models import Check, Model, Verdict
 from ringrift.cluster.state.state import ClusterState
@@ -29,6 +34,8 @@ from ringrift.wire.presets import estimate_serving_cost
 LARGE_BOARD_DIVISOR = 4
 MIN_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice."""
+GPU_CHUNK_GAMES = 120
+"""A GPU evaluates a job's games in one batch, so a smaller job would hardly end sooner."""
 
 
 class Challenge(NamedTuple):
@@ -61,6 +68,14 @@ def needs_equal_time(state: ClusterState, challenge: Challenge) -> bool:
     holder = state.models.rows.get(challenge.holder or "")
     is_for_cpus = challenge.title == CPU_CHAMPION and state.features.titles
     return is_for_cpus and holder is not None and architectures_differ(challenge.model, holder)
+
+
+def choose_chunk_openings(state: ClusterState, challenge: Challenge, default: int) -> int:
+    """Return the openings of a job in a test, which fill a batch if both models need a GPU."""
+    models = (challenge.model, state.models.rows.get(challenge.holder or ""))
+    if all(model is not None and is_gpu_model(state, model) for model in models):
+        return GPU_CHUNK_GAMES // count_players(challenge.model.config)
+    return default
 
 
 def choose_test_simulations(

@@ -12,9 +12,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.base.config_names import count_players
 from ringrift.cluster.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
 from ringrift.cluster.pipeline.evaluation import matches
 from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
 from ringrift.cluster.pipeline.evaluation.panel_timers import (
@@ -57,8 +55,6 @@ VOTE_TIMEOUT_S: Final = 300.0
 """A vote needs no games, so this is long enough for a member to restart."""
 STAGE_TIMEOUT_FACTOR: Final = 2
 """A stage's timeout relative to that of an evaluation job, which may first wait for a slot."""
-GPU_TASK_GAMES: Final = 80
-"""A GPU evaluates the games of a task in one batch, so a smaller task would hardly end sooner."""
 AUDIT_MEMORY_MS: Final = 7 * 86_400_000
 """A node that fails two audits within this time is quarantined."""
 
@@ -194,9 +190,8 @@ class PanelSource:
         evidence = self._evidence
         if findings := self._list_new_findings(panel):
             return [self._fail_audit(terms, finding) for finding in findings]
-        plan = plan_stage(
-            evidence, panel.stages, self._rng, self._test, self._choose_task_openings()
-        )
+        size = matches.choose_chunk_openings(self._state, self._challenge, MIN_CHAMPION_OPENINGS)
+        plan = plan_stage(evidence, panel.stages, self._rng, self._test, size)
         if plan is None:
             if assess_evidence(evidence, self._test).decision != "promoted":
                 return []
@@ -224,14 +219,6 @@ class PanelSource:
         return [
             c.StartStage(candidate=terms.candidate, number=number, kind=plan.kind, tasks=plan.tasks)
         ]
-
-    def _choose_task_openings(self) -> int:
-        """Return the size of the smallest task against the champion."""
-        state = self._state
-        champion = state.models.rows.get(self._champion or "")
-        if champion and is_gpu_model(state, champion) and is_gpu_model(state, self.model):
-            return GPU_TASK_GAMES // count_players(self.model.config)
-        return MIN_CHAMPION_OPENINGS
 
     def _run_stage(self, panel: Panel, stage: OpenStage) -> list[c.Command]:
         """Queue a stage's tasks, or restart it if its hashgraph cannot finish."""

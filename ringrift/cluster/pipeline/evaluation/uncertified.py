@@ -60,7 +60,8 @@ class UncertifiedSource:
         if self._is_assigned:
             return [*self._release_stranded_matches(), *self._assign_matches()]
         slots = sum(row.slots for row in self._nodes)
-        works = self._list_next_matches(CHUNK_OPENINGS, max_running=max(1, slots))
+        openings = matches.choose_chunk_openings(self._state, self._challenge, CHUNK_OPENINGS)
+        works = self._list_next_matches(openings, max_running=max(1, slots))
         return place_matches(
             self._state, map(self._build_item, works), self._evaluators.unreachable
         )
@@ -201,7 +202,7 @@ class UncertifiedSource:
         limit = min(max_running, max(min_running, played // openings))
         starts = range(played + sum(running), played + result.openings_left, openings)
         for start in starts[: max(0, limit - len(running))]:
-            yield replace(work, first_opening=start)
+            yield replace(work, first_opening=start, openings=min(openings, starts.stop - start))
 
     def _list_baseline_matches(self) -> Iterator[EvaluationWork]:
         playing = {work.opponent for _, work in self._live}

@@ -147,6 +147,21 @@ def test_gpu_model_plays_for_the_championship_before_the_cpu_champion():
     assert list_tested(cluster.ledger) == [newer["gpu"]]
 
 
+def test_gpu_models_fill_a_batch_without_exceeding_the_length_of_the_test():
+    cluster = Cluster()
+    cluster.add_gpu()
+    cluster.promote(cluster.train()["gpu"])
+    model = cluster.train()["gpu"]
+
+    def list_chunks():
+        works = (it.payload for it in plan_matches(cluster.state, AMPLE))
+        return [work.openings for work in works if work.candidate == model]
+
+    assert list_chunks() == [60]
+    cluster.ledger.record(model, cluster.row.champion, 30, 60, 30)
+    assert list_chunks() == [40]
+
+
 def test_each_title_has_a_test_at_the_same_time():
     cluster = Cluster()
     cluster.add_gpu()
