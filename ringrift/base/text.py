@@ -1,14 +1,13 @@
 """Read user-supplied text regardless of the editor or keyboard that produced it.
 
 Settings, keys, recorded games, match results and typed moves are all read through this module. It
-handles byte-order marks, UTF-16, Windows line endings, Markdown code fences, full-width digits and
-typographic punctuation.
+handles byte-order marks, UTF-16, Windows line endings, full-width digits and typographic
+punctuation.
 """
 
 import gzip
 import io
 import json
-import re
 import unicodedata
 import zlib
 from collections.abc import Generator, Iterable, Iterator
@@ -26,7 +25,8 @@ MAX_RECORD_LINES = 1_000_000
 
 _GZIP_MAGIC = b"\x1f\x8b"
 _BOM = "\ufeff"  # concatenated files can have a byte-order mark at the start of any line
-_FENCED: Final = re.compile(r"(\s*+)```\w*+[ \t]*+(\n.*\n)```\s*+", re.DOTALL)
+_FENCE = "```"
+_FENCE_REASON = "it contains a Markdown code fence; delete the lines that start with ```"
 _ASCII_REPLACEMENTS: Final = str.maketrans(
     {**dict.fromkeys("“”„‟«»", '"'), **dict.fromkeys("‘’‚‛", "'")}
     | {**dict.fromkeys("‐‒–−", "-"), "—": "--", _BOM: None, "\u200b": None, "\u00ad": None}
@@ -45,9 +45,9 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
             through `bounded_lines`.
 
     Raises:
-        OSError: The file cannot be read, is a device or exceeds the limit.
+        OSError: The file cannot be read or exceeds the limit.
     """
-    with open_bounded(path, max_bytes, pipes=True) as file:
+    with open_bounded(path, max_bytes) as file:
         source = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == _GZIP_MAGIC else file
         if max_bytes is not None:
             content = source.read(max_bytes + 1)
@@ -58,23 +58,24 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
 
 
 def read_text(path: Path, max_bytes: int) -> str:
-    """Return the text of a small file or pipe, without a code fence around it. See `open_text`.
+    """Return the text of a small file or pipe. See `open_text`.
 
     Raises:
-        OSError: The file cannot be read, is too large or is truncated.
+        OSError: The file cannot be read, is too large, is truncated or starts with a code fence.
     """
     try:
         with open_text(path, max_bytes) as file:
             text = file.read()
     except (EOFError, UnicodeError, zlib.error, gzip.BadGzipFile) as error:
         raise UnsuitableFileError("it is truncated or not a text file", path) from error
-    fenced = _FENCED.fullmatch(text)
-    return fenced[1] + fenced[2] if fenced else text  # Line numbers stay the same.
+    if text.lstrip().startswith(_FENCE):
+        raise UnsuitableFileError(_FENCE_REASON, path)
+    return text
 
 
 def decode_text(content: bytes) -> str:
-    """Decode text that was not read from a file. Undecodable bytes are replaced."""
-    return content.decode(json.detect_encoding(content), errors="replace")
+    """Decode text that was not read from a file. See `decode_stream`."""
+    return decode_stream(io.BufferedReader(io.BytesIO(content))).read()
 
 
 def bounded_lines(text: TextIO) -> Iterator[str]:
@@ -100,8 +101,8 @@ def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     """Yield (starting line number, text) for each record in JSON Lines input.
 
     Records may be pretty-printed, and may be the elements of an array if each starts on its own
-    line. Blank lines and code fences are skipped. A first line without brackets is treated as a
-    title and skipped if a record follows it.
+    line. Blank lines are skipped. A first line without brackets is treated as a title and skipped
+    if a record follows it.
     """
     records = _split_records(lines)
     for first in records:
@@ -130,8 +131,10 @@ def _split_records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
             if text == ("]" if in_array else "["):
                 in_array = not in_array
                 continue
-            if not text or text.startswith("```"):
+            if not text:
                 continue
+            if text.startswith(_FENCE):
+                raise UnsuitableFileError(_FENCE_REASON)
             start_line = number
             closing = line.partition("{")[0].lstrip(_BOM) + "}"
         pending.append(text)

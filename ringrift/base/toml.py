@@ -1,10 +1,9 @@
-"""Parse user-supplied TOML in bounded time and memory, tolerating a word processor's edits."""
+"""Parse user-supplied TOML in bounded time and memory."""
 
 import re
 import tomllib
-from typing import Any, NamedTuple, cast
-
-from ringrift.base.text import normalize_input
+import unicodedata
+from typing import Any, cast
 
 MAX_KEY_PARTS = 8
 """tomllib needs quadratic time and memory in the parts of a dotted key. Valid keys have five."""
@@ -18,49 +17,37 @@ _STRING_OR_COMMENT = re.compile(
     r"|#[^\n]*",
     re.DOTALL,
 )
+_NON_ASCII = re.compile(r"[^\x00-\x7f]")
 _DEEP_KEY = re.compile(rf"(?:\.[\w \t-]++){{{MAX_KEY_PARTS}}}")
-_BOOLEAN_VALUE = re.compile(r"= *(?:true|false)\b", re.IGNORECASE)
 
 
 class TomlError(ValueError):
     """A text is not valid TOML. The caller prefixes the message with the file name."""
 
 
-class TomlDocument(NamedTuple):
-    """A parsed document, and the text in which its keys can be located."""
-
-    text: str
-    table: dict[str, Any]
-
-
-def parse_toml(text: str) -> TomlDocument:
-    """Parse TOML, retrying with a word processor's substitutions undone. Raises `TomlError`."""
-    try:
-        return _parse_bounded(text)
-    except tomllib.TOMLDecodeError as error:
-        normalized = _BOOLEAN_VALUE.sub(lambda match: match[0].lower(), normalize_input(text))
-        try:
-            return _parse_bounded(normalized)
-        except tomllib.TOMLDecodeError:
-            raise TomlError(
-                f"invalid TOML: {error}; expected [section] headers, field = value lines "
-                "and # comments"
-            ) from error
-
-
-def _parse_bounded(text: str) -> TomlDocument:
-    if _DEEP_KEY.search(_STRING_OR_COMMENT.sub("_", text)):
+def parse_toml(text: str) -> dict[str, Any]:
+    """Parse TOML. Raises `TomlError`."""
+    syntax = _STRING_OR_COMMENT.sub("_", text)
+    if _DEEP_KEY.search(syntax):
         raise TomlError("a dotted key is nested too deeply; expected section.field")
     try:
         table = tomllib.loads(text)
         _check_integers(table)
-    except tomllib.TOMLDecodeError:
-        raise
+    except tomllib.TOMLDecodeError as error:
+        raise TomlError(f"invalid TOML: {error}; {_suggest_fix(syntax)}") from error
     except RecursionError as error:
         raise TomlError("a value is nested too deeply") from error
     except ValueError as error:
         raise TomlError("a number has too many digits") from error
-    return TomlDocument(text, table)
+    return table
+
+
+def _suggest_fix(syntax: str) -> str:
+    """Return advice for an invalid document, given its text outside strings and comments."""
+    if found := _NON_ASCII.search(syntax):
+        name = unicodedata.name(found[0], "non-ASCII character").lower()
+        return f"replace the {name} {found[0]!r} with plain ASCII"
+    return "expected [section] headers, field = value lines, lowercase booleans and # comments"
 
 
 def _check_integers(value: object) -> None:

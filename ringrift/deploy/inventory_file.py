@@ -34,7 +34,7 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
             for note in conversion.notes:
                 notify(note)
         else:
-            document = parse_toml(text).table
+            document = parse_toml(text)
         return build_inventory(document, path)
     except OSError as error:
         reason = error.strerror or error

@@ -146,7 +146,8 @@ def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _
     `descendants` lists the profiles that extend this one, for cycle detection.
     """
     try:
-        text, table = parse_toml(read_text(path, MAX_PROFILE_BYTES))
+        text = read_text(path, MAX_PROFILE_BYTES)
+        table = parse_toml(text)
     except OSError as error:
         raise SettingsError(
             f"the profile {path} cannot be read: {error.strerror or error}"

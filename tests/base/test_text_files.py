@@ -43,7 +43,6 @@ def read_records(path: Path) -> list[object]:
         json.dumps(RECORDS, indent=2).encode(),
         json.dumps(RECORDS, indent="\t").replace("\n", "\r\n").encode("utf-16"),
         '[\n{"a": "ü"},\n{"b": 2}\n]'.encode(),
-        f"```jsonl\n{SAVED}```\n".encode(),
     ],
 )
 def test_common_encodings_and_layouts_are_accepted(tmp_path: Path, content: bytes) -> None:
@@ -80,13 +79,8 @@ def test_nested_objects_do_not_end_an_array_element() -> None:
     assert [(line, json.loads(text)) for line, text in found] == [(2, records[0]), (15, records[1])]
 
 
-@pytest.mark.parametrize(
-    ("content", "text"),
-    [
-        ("\n```toml\r\na = 1\r\n```\r\n", "\n\na = 1\n"),
-        ("a = '''\n```\nb\n```\n'''", "a = '''\n```\nb\n```\n'''"),
-    ],
-)
-def test_only_a_fence_around_the_whole_text_is_removed(tmp_path: Path, content: str, text: str):
-    (tmp_path / "pasted").write_bytes(content.encode())
-    assert read_text(tmp_path / "pasted", 100) == text
+@pytest.mark.parametrize("read", [read_records, lambda path: read_text(path, 100)])
+def test_code_fence_is_named(tmp_path: Path, read) -> None:
+    (tmp_path / "pasted").write_text(f"\n```json\n{SAVED}```\n")
+    with pytest.raises(OSError, match="Markdown code fence"):
+        read(tmp_path / "pasted")

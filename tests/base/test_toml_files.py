@@ -25,8 +25,7 @@ READERS = {
 }
 EDITS = {
     "no-break space": lambda text: text.replace(" =", "\u00a0=").encode(),
-    "typographic quotes": lambda text: text.replace('= "', "= “").replace('"\n', "”\n").encode(),
-    "UTF-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "quotation mark": lambda text: text.replace('= "', "= “").replace('"\n', "”\n").encode(),
 }
 HOSTILE = {
     "deep key": b"a" + b".a" * 30_000 + b" = 1\n",
@@ -37,15 +36,24 @@ HOSTILE = {
 }
 
 
-@pytest.mark.parametrize("edit", EDITS)
 @pytest.mark.parametrize("kind", READERS)
-def test_edited_file_means_the_same(tmp_path, kind, edit):
+def test_utf16_file_means_the_same(tmp_path, kind):
     read, _, text = READERS[kind]
     path = tmp_path / "file.toml"
     path.write_text(text)
     expected = read(path)
-    path.write_bytes(EDITS[edit](text))
+    path.write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
     assert read(path) == expected
+
+
+@pytest.mark.parametrize("character", EDITS)
+@pytest.mark.parametrize("kind", READERS)
+def test_edit_of_a_word_processor_is_named_with_its_line(tmp_path, kind, character):
+    read, error, text = READERS[kind]
+    path = tmp_path / "file.toml"
+    path.write_bytes("# Büro\n".encode() + EDITS[character](text))
+    with pytest.raises(error, match=rf"line [23].*{character}"):
+        read(path)
 
 
 @pytest.mark.parametrize("content", HOSTILE)

@@ -155,7 +155,7 @@ def test_legacy_names_and_numbers_are_kept_as_written(tmp_path):
 def test_legacy_inventory_may_be_pasted_from_a_web_page(tmp_path: Path) -> None:
     text = LEGACY.read_text()
     pasted = text.replace(": ", ":\u00a0").replace("  ", " \u00a0").replace("- ", "-\u00a0")
-    assert load(tmp_path, f"```yaml\n{pasted}```", "a.yaml") == load(tmp_path, text, "a.yaml")
+    assert load(tmp_path, pasted, "a.yaml") == load(tmp_path, text, "a.yaml")
 
 
 def convert_host(tmp_path: Path, *fields: str) -> tuple[dict[str, str], str]:

@@ -62,14 +62,10 @@ SAVED = '# Büro\n[node]\nlog_level = "DEBUG"\n\n[Pipeline]\nconfigs = ["Hex8_3P
         SAVED.encode("latin-1"),
         SAVED.replace("\n", "\r\n").encode("utf-8-sig"),
         SAVED.replace("\n", "\r").encode(),
-        SAVED.replace('"', "“").encode(),
-        f"{SAVED}batch_size = ６４\n[discovery]\nmdns = True".encode(),
     ],
 )
 @pytest.mark.parametrize("name", ["own.toml", "OWN.TOML"])
-def test_common_encodings_and_editor_artifacts_are_accepted(
-    tmp_path: Path, content: bytes, name: str
-) -> None:
+def test_common_encodings_are_accepted(tmp_path: Path, content: bytes, name: str) -> None:
     path = tmp_path / name
     path.write_bytes(content)
     settings = load_settings(path, {})
@@ -207,7 +203,7 @@ def test_every_setting_is_used() -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("part", ["a.", '"#" . ', "'a'.", "“a”."])
+@pytest.mark.parametrize("part", ["a.", '"#" . ', "'a'."])
 @pytest.mark.parametrize("line", ["{}a = 1", "[{}a]", "x = {{ y = '#', {}a = 1 }}"])
 def test_huge_dotted_key_is_rejected_before_parsing(tmp_path: Path, line: str, part: str) -> None:
     key = part * (800_000 // len(part.encode()))

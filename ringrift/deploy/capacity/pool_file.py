@@ -54,7 +54,7 @@ def load_pool(path: Path) -> Pool:
         PoolError: The file is unreadable or invalid. The message names the field.
     """
     try:
-        table = parse_toml(read_text(path, MAX_FILE_BYTES)).table
+        table = parse_toml(read_text(path, MAX_FILE_BYTES))
     except OSError as error:
         raise PoolError(f"Cannot read {path}: {error.strerror or error}") from error
     except TomlError as error:

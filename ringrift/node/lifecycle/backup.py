@@ -59,7 +59,7 @@ def load(path: Path) -> Snapshot:
     Raises `RecoveryError` if it is unreadable or invalid.
     """
     try:
-        with open_bounded(path, MAX_FILE_BYTES, pipes=True) as file:
+        with open_bounded(path, MAX_FILE_BYTES) as file:
             return decode_snapshot(iter(partial(file.read, MIB), b""))
     except OSError as error:
         raise RecoveryError(f"{path} cannot be used ({error.strerror})") from error
