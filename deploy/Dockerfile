@@ -44,7 +44,7 @@ RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" > ringrift/COMMIT; fi \
     && rm -r /tmp/cache
 
 # With the volume as the home directory, commands find the node without --data.
-ENV HOME=/data NVIDIA_DRIVER_CAPABILITIES=compute,utility
+ENV HOME=/data XDG_CACHE_HOME=/data/.cache NVIDIA_DRIVER_CAPABILITIES=compute,utility
 # GKE only mounts the driver's files there, without adding them to the search paths.
 ENV PATH=$PATH:/usr/local/nvidia/bin LD_LIBRARY_PATH=/usr/local/nvidia/lib64
 USER 10001:10001

@@ -5,6 +5,7 @@ from itertools import takewhile
 from pathlib import Path
 from urllib.parse import quote, unquote
 
+from ringrift.base.caches import CACHE_HOME_VARIABLE
 from ringrift.deploy.service_spec import START_TIMEOUT_S, STOP_TIMEOUT_S, ServiceError, ServiceSpec
 
 WATCHDOG_TIMEOUT_S = 120
@@ -35,6 +36,9 @@ def render_unit(spec: ServiceSpec) -> str:
     lines += ["", "[Service]", f"Type={kind}", f"ExecStart={_format_command(spec.arguments)}"]
     if is_system:
         lines.append(f"User={_format_verbatim(spec.account, 'account name')}")
+    if is_system and spec.task:
+        # The account may have no home directory. A node then uses its data directory by itself.
+        lines.append("Environment=" + _quote_word(f"{CACHE_HOME_VARIABLE}={spec.data / 'cache'}"))
     if spec.env_file is not None:
         pattern = re.sub(r"[\\*?\[\]]", r"\\\g<0>", str(spec.env_file))
         lines.append(f"EnvironmentFile={_format_verbatim(pattern, 'environment file path')}")

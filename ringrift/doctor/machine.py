@@ -12,8 +12,7 @@ from typing import Any
 
 from ringrift.base.caches import (
     CacheError,
-    cache_directory,
-    temporary_cache_path,
+    find_node_cache,
 )
 from ringrift.base.format import format_size, plural
 from ringrift.base.limits import detect_usable_cores, detect_usable_memory
@@ -90,7 +89,7 @@ def check_cpu(measure: Callable[[], tuple[float, int, int]] = _measure_load) -> 
 
 def _find_cache(data: Path) -> Path:
     override = os.environ.get("NUMBA_CACHE_DIR")
-    return Path(override) if override else cache_directory(NodePaths(data).cache)
+    return Path(override) if override else find_node_cache(NodePaths(data).cache)
 
 
 def check_cache(data: Path, find: Callable[[Path], Path] = _find_cache) -> Finding:
@@ -100,9 +99,6 @@ def check_cache(data: Path, find: Callable[[Path], Path] = _find_cache) -> Findi
         found = find(data)
     except CacheError as error:
         return failed("no writable cache directory", cause=str(error), fix=fix)
-    if found == temporary_cache_path():
-        cause = "the home and data directories are not writable, so a temporary cache is used"
-        return warning(str(found), cause=cause, fix=fix)
     if found == NodePaths(data).cache:
         return ok(f"{found}: the home directory is not writable")
     return ok(str(found))

@@ -161,11 +161,10 @@ def disk_is_full(site: Site) -> None:
     )
 
 
-@fault("cache-directory", "warning", "XDG_CACHE_HOME")
+@fault("cache-directory", "failed", "XDG_CACHE_HOME")
 def no_persistent_cache_is_writable(site: Site) -> None:
     site.paths.cache.touch()
     site.patch.delenv("NUMBA_CACHE_DIR", raising=False)
-    site.patch.setattr("tempfile.tempdir", str(site.directory))
     for variable in ("HOME", "XDG_CACHE_HOME"):
         site.patch.setenv(variable, str(site.profile))
 

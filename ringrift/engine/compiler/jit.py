@@ -26,7 +26,7 @@ from numba.core.compiler_lock import global_compiler_lock
 from numba.core.runtime.nrt import rtsys
 from numpy.typing import NDArray
 
-from ringrift.base.caches import CacheError, can_write, kernel_directories
+from ringrift.base.caches import CacheError, cache_directory, can_write
 from ringrift.base.forking import hold_during_fork
 from ringrift.engine.compiler.by_address import register_by_address
 from ringrift.engine.compiler.kernel_cache import KernelFiles
@@ -97,7 +97,7 @@ def cache_root() -> Path:
 def cache_roots() -> tuple[Path, ...]:
     """Return the directories that kernels are loaded from. Only the first is written to."""
     if not _USER_CACHE_DIR:
-        return (*kernel_directories(), COMPILED_FOLDER)
+        return cache_directory() / "ringrift" / "numba", COMPILED_FOLDER
     if not can_write(Path(_USER_CACHE_DIR).absolute()):
         raise CacheError(
             f"Cannot write to NUMBA_CACHE_DIR ({_USER_CACHE_DIR}). Set it to a writable directory."

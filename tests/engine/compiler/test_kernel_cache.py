@@ -3,12 +3,10 @@
 import errno
 import pickle
 import shutil
-import tempfile
 from pathlib import Path
 
 import pytest
 
-from ringrift.base.caches import kernel_directories, temporary_cache_path
 from ringrift.base.writing import PendingFile
 from ringrift.engine.compiler.kernel_cache import KernelFiles
 
@@ -61,12 +59,3 @@ def test_full_disk_warns_once_and_keeps_existing_entries(tmp_path, monkeypatch, 
     assert (files.load("int"), files.load("float")) == (b"code", None)
     assert len(caplog.records) == 1
     assert not list(tmp_path.rglob("*.partial"))
-
-
-def test_unwritable_cache_falls_back_to_a_temporary_directory(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    (tmp_path / "ringrift").touch()
-    writable, usual = kernel_directories()
-    assert writable.is_relative_to(temporary_cache_path())
-    assert usual == tmp_path / "ringrift" / "numba"

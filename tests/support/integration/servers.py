@@ -22,7 +22,7 @@ from pathlib import Path
 
 import tomli_w
 
-from ringrift.base.caches import kernel_directories
+from ringrift.base.caches import cache_directory
 from ringrift.client import Client, ClientError
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.backup import load
@@ -313,7 +313,7 @@ def _kernel_cache() -> Path:
 
     def copy(directory: Path) -> None:
         with suppress(FileNotFoundError):
-            shutil.copytree(kernel_directories()[-1], directory, dirs_exist_ok=True)
+            shutil.copytree(cache_directory() / "ringrift" / "numba", directory, dirs_exist_ok=True)
         subprocess.run(["chown", "-R", f"{UID}:{UID}", directory], check=True)
 
     return cached_directory("kernels", copy)

@@ -1,6 +1,5 @@
-"""Cache directory selection and its fallbacks."""
+"""The user's cache directory, and a node's spare one."""
 
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -9,7 +8,7 @@ from ringrift.base.caches import (
     CacheError,
     build_cache_environment,
     cache_directory,
-    temporary_cache_path,
+    find_node_cache,
 )
 
 
@@ -17,8 +16,6 @@ from ringrift.base.caches import (
 def no_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Set HOME to a path that even root cannot create, and return the test directory."""
     (tmp_path / "file").touch()
-    (tmp_path / "temporary").mkdir()
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "temporary"))
     monkeypatch.delenv("XDG_CACHE_HOME", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path / "file" / "home"))
     return tmp_path
@@ -26,7 +23,7 @@ def no_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_user_cache_directory_is_preferred(no_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(no_home / "home"))
-    assert cache_directory(no_home / "cache") == no_home / "home" / ".cache"
+    assert find_node_cache(no_home / "cache") == no_home / "home" / ".cache"
     monkeypatch.setenv("XDG_CACHE_HOME", "relative")
     assert cache_directory() == no_home / "home" / ".cache"
     monkeypatch.setenv("XDG_CACHE_HOME", str(no_home / "own"))
@@ -38,17 +35,11 @@ def test_unwritable_home_falls_back_to_the_data_directory(no_home: Path) -> None
     assert environment == {"A": "b", "XDG_CACHE_HOME": str(no_home / "cache")}
 
 
-def test_temporary_cache_must_be_private(no_home: Path) -> None:
-    found = cache_directory(no_home / "no data yet" / "cache")
-    assert found == temporary_cache_path() == cache_directory()
-    assert found.stat().st_mode & 0o777 == 0o700
-    found.chmod(0o777)
+def test_unwritable_cache_names_the_variable(no_home: Path) -> None:
     with pytest.raises(CacheError, match="XDG_CACHE_HOME"):
         cache_directory()
-    found.rmdir()
-    found.symlink_to(no_home)
     with pytest.raises(CacheError, match="XDG_CACHE_HOME"):
-        cache_directory()
+        find_node_cache(no_home / "no data yet" / "cache")
 
 
 def test_missing_passwd_entry_falls_back_to_the_data_directory(
@@ -59,4 +50,4 @@ def test_missing_passwd_entry_falls_back_to_the_data_directory(
 
     monkeypatch.delenv("HOME")
     monkeypatch.setattr("pwd.getpwuid", unknown)
-    assert cache_directory(no_home / "cache") == no_home / "cache"
+    assert find_node_cache(no_home / "cache") == no_home / "cache"
