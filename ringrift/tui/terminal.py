@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TextIO
 
 from rich.segment import Segment
@@ -13,7 +13,7 @@ from textual.app import App
 from textual.color import Color
 from textual.driver import Driver
 from textual.drivers.linux_driver import LinuxDriver
-from textual.filter import Monochrome
+from textual.filter import LineFilter, Monochrome
 from textual.theme import Theme
 
 from ringrift.tui.draw import theme
@@ -82,11 +82,15 @@ class TerminalDriver(LinuxDriver):
 class TerminalApp(App[None]):
     """An application in ringrift's theme that exits on a signal or when its terminal closes."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, color: bool = True) -> None:
         super().__init__()
-        self._filters = [SafeMonochrome() if type(f) is Monochrome else f for f in self._filters]
+        self._monochrome = [] if color and not self.no_color else [SafeMonochrome()]
         self.register_theme(THEME)
         self.theme = THEME.name
+
+    def get_line_filters(self) -> Sequence[LineFilter]:
+        others = [each for each in super().get_line_filters() if type(each) is not Monochrome]
+        return [*others, *self._monochrome]
 
     def get_driver_class(self) -> type[Driver]:
         default = super().get_driver_class()

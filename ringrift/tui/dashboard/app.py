@@ -158,8 +158,8 @@ class Dashboard(TerminalApp):
         elif field is not None and event.is_printable and event.character:
             field.replace(event.character, *field.selection)
         elif field is not None or len(self.screen_stack) > 1:
-            if not await self._check_bindings(event.key, priority=True):
-                await self._check_bindings(event.key)
+            if (active := self.screen.active_bindings.get(event.key)) is not None:
+                await self.run_action(active.binding.action, active.node)
         else:
             if not self.session.is_bound(event.key):  # It may apply once the page has loaded.
                 await self._wait_for_typed_key()

@@ -25,7 +25,7 @@ from ringrift.tui.play.double_click import Click
 from ringrift.tui.play.draw.screen import draw_screen
 from ringrift.tui.play.new_game import OpenBuiltin
 from ringrift.tui.play.session import Session
-from ringrift.tui.terminal import SafeMonochrome, TerminalApp
+from ringrift.tui.terminal import TerminalApp
 from ringrift.wire.text import printable
 
 BUSY_NOTICE_S: Final = 0.5
@@ -57,9 +57,7 @@ class PlayApp(TerminalApp):
     def __init__(
         self, controller: Controller, *, color: bool = True, color_system: str | None = None
     ) -> None:
-        super().__init__()
-        if not color:
-            self._filters.append(SafeMonochrome())
+        super().__init__(color=color)
         controller.session.is_async = True
         self.controller = controller
         self.canvas = Canvas(color_system or self.console.color_system)
