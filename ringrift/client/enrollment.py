@@ -80,7 +80,7 @@ def post_with_failover(
     With `is_secret`, only a signer receives the body. Any other member's certificate also passes
     the handshake, even for weeks after its revocation.
     """
-    from ringrift.wire.tunnel import Transport
+    from ringrift.wire.transports import Transport
 
     urls = list(dict.fromkeys(urls))
     errors: dict[str, Exception] = {}

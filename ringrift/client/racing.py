@@ -53,7 +53,7 @@ def find_reachable(
     errors: dict[str, Exception],
 ) -> str | None:
     """Return the first peer port that sends any response, and record the failures in `errors`."""
-    from ringrift.wire.tunnel import Transport  # Deferred, because it imports trio.
+    from ringrift.wire.transports import Transport  # Deferred, because it imports trio.
 
     def probe(url: str) -> str | None:
         try:

@@ -22,7 +22,7 @@ class RemoteSession:
     """The upkeep that `Client` and `AsyncClient` share. Only the `is_` methods never block."""
 
     def __init__(
-        self, remote: Remote, transport: httpx.HTTPTransport | httpx.AsyncHTTPTransport
+        self, remote: Remote, transport: httpx.BaseTransport | httpx.AsyncBaseTransport
     ) -> None:
         self.remote = remote
         self._transport = transport
@@ -37,12 +37,13 @@ class RemoteSession:
     def check(self) -> None:
         """Renew the certificate if it is due, and load it. Raises `CredentialsError`."""
         from ringrift.client.renewal import renew_if_due  # Local clients need no X.509.
-        from ringrift.wire.tunnel import replace_tls_context
+        from ringrift.wire.transports import AsyncTransport, Transport
 
         if not self.remote.read_only:
             renew_if_due(self.remote, _log.warning, eager=False)
+        assert isinstance(self._transport, Transport | AsyncTransport)
         # Another process may have renewed it too.
-        replace_tls_context(self._transport, self.remote.context())
+        self._transport.replace_context(self.remote.context())
         self._checked_at = dt.datetime.now(dt.UTC)
 
     def is_outdated_by(self, status: StatusView) -> bool:

@@ -28,16 +28,16 @@ def build_client_options(address: Address) -> dict[str, Any]:
     return {"base_url": url, "timeout": _TIMEOUT, "headers": HEADERS, "trust_env": False}
 
 
-def create_transport(address: Address) -> httpx.HTTPTransport:
-    from ringrift.wire.tunnel import Transport  # Deferred, because it imports trio.
+def create_transport(address: Address) -> httpx.BaseTransport:
+    from ringrift.wire.transports import Transport  # Deferred, because it imports trio.
 
     if isinstance(address, Remote):
         return Transport(address.context(), address.proxy)
     return httpx.HTTPTransport(**_build_transport_options(address))
 
 
-def create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
-    from ringrift.wire.tunnel import AsyncTransport
+def create_async_transport(address: Address) -> httpx.AsyncBaseTransport:
+    from ringrift.wire.transports import AsyncTransport
 
     if isinstance(address, Remote):
         return AsyncTransport(address.context(), address.proxy)

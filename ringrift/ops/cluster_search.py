@@ -28,7 +28,7 @@ from ringrift.wire.join import MAX_JOIN_BYTES, Place
 from ringrift.wire.pairing import CLUSTER_PATH, ClusterInfo
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.text import printable
-from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.transports import AsyncTransport
 
 BROWSE_S = 2.5
 """Time to collect mDNS responses. It covers a repeated query, in case the first one is lost."""

@@ -1,22 +1,20 @@
-"""Open connections through a proxy, as httpx transports or as plain trio streams.
+"""Open connections through a proxy, for httpcore or as plain trio streams.
 
 The proxy support in httpx is not used: it cannot provide the plain stream that peer links need,
 omits the brackets around IPv6 addresses in CONNECT, and has no timeout for the SOCKS5 handshake.
+python-socks reads a CONNECT response in one call, so a response in two packets corrupts the tunnel.
 """
 
-import ssl
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, cast
 
 import httpcore
-import httpx
 import trio
 
 from ringrift.wire.proxy import Handshake, Proxy, ProxyError
 
-KEEPALIVE_S = 5.0
 _CLOSED = "connection closed during the handshake; check the scheme and port in peers.proxy"
 
 
@@ -36,36 +34,9 @@ async def open_stream(host: str, port: int, proxy: Proxy | None) -> trio.SocketS
         return stream
 
 
-class Transport(httpx.HTTPTransport):
-    """An httpx transport with an optional proxy. Proxy failures raise `httpx.ProxyError`."""
+class ProxyBackend(httpcore.SyncBackend):
+    """Opens the connections of httpcore through a proxy."""
 
-    def __init__(self, context: ssl.SSLContext, proxy: Proxy | None) -> None:
-        super().__init__(verify=context, trust_env=False)
-        if proxy is not None:
-            self._pool = httpcore.ConnectionPool(
-                context, keepalive_expiry=KEEPALIVE_S, network_backend=_Backend(proxy)
-            )
-
-
-class AsyncTransport(httpx.AsyncHTTPTransport):
-    """The asynchronous version of `Transport`, for trio and asyncio."""
-
-    def __init__(self, context: ssl.SSLContext, proxy: Proxy | None) -> None:
-        super().__init__(verify=context, trust_env=False)
-        if proxy is not None:
-            self._pool = httpcore.AsyncConnectionPool(
-                context, keepalive_expiry=KEEPALIVE_S, network_backend=_AsyncBackend(proxy)
-            )
-
-
-def replace_tls_context(
-    transport: httpx.HTTPTransport | httpx.AsyncHTTPTransport, context: ssl.SSLContext
-) -> None:
-    """Use another context for a transport's new connections, without disturbing open ones."""
-    transport._pool._ssl_context = context  # pyright: ignore[reportPrivateUsage]
-
-
-class _Backend(httpcore.SyncBackend):
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
 
@@ -83,7 +54,9 @@ class _Backend(httpcore.SyncBackend):
             return stream
 
 
-class _AsyncBackend(httpcore.AsyncNetworkBackend):
+class AsyncProxyBackend(httpcore.AsyncNetworkBackend):
+    """The asynchronous version of `ProxyBackend`, for trio and asyncio."""
+
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
 

@@ -30,7 +30,7 @@ from ringrift.node.data.transfer import (
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.certificates import Subject
 from ringrift.wire.proxy import Proxy
-from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.transports import AsyncTransport
 from ringrift.wire.views import MetricValue
 
 MAX_CONCURRENT_FETCHES = 4

@@ -26,7 +26,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.certificates import read_server_subject
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
-from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.transports import AsyncTransport
 from ringrift.wire.views import MetricValue
 
 BLOCK_BYTES = 256 * 1024

@@ -40,7 +40,7 @@ from ringrift.wire.join import Place, ReissueRequest, RenewReply, RenewRequest
 from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.signing import SigningKey
-from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.transports import AsyncTransport
 from ringrift.wire.views import ErrorView, FixStep, ProblemView
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"

@@ -10,7 +10,7 @@ import httpx
 from ringrift import __version__
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.wire.proxy import Proxy
-from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.transports import AsyncTransport
 
 TIMEOUT_S = 10.0
 HEADERS = {"content-type": "application/json", "user-agent": f"ringrift/{__version__}"}

@@ -23,7 +23,7 @@ from ringrift.node.net.tls import TlsDialer
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy
-from ringrift.wire.tunnel import AsyncTransport, Transport
+from ringrift.wire.transports import AsyncTransport, Transport
 from tests.support.cli import ringrift
 from tests.support.node.data.blob_cluster import BlobCluster, put_blob, random_content
 
