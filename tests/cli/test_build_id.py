@@ -88,7 +88,7 @@ def test_checkout_reports_its_commit_and_uncommitted_changes(checkout, monkeypat
     git(checkout, "tag", "-am", "Tags are ignored", "v9")
     monkeypatch.setenv("GIT_DIR", str(checkout / "elsewhere"))
     assert source_commit(checkout / "ringrift") == head(checkout)
-    (checkout / "ringrift/moved.py").write_text("")
+    (checkout / "ringrift/base/__init__.py").write_text("")
     assert source_commit(checkout / "ringrift") == f"{head(checkout)}.dirty"
 
 

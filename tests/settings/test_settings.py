@@ -194,10 +194,9 @@ def test_settings_page_is_current_and_complete() -> None:
 
 
 def test_every_setting_is_used() -> None:
-    package = ROOT / "ringrift" / "node"
-    source = "".join(
-        path.read_text() for path in package.rglob("*.py") if not path.name.startswith("settings")
-    )
+    paths = [path for name in ("cluster", "node") for path in ROOT.glob(f"ringrift/{name}/**/*.py")]
+    paths.append(ROOT / "ringrift/settings/directory.py")
+    source = "".join(path.read_text() for path in paths if not path.name.startswith("settings"))
     fields = [field for kind in SECTIONS.values() for field in kind.__struct_fields__]
     assert [field for field in fields if f".{field}" not in source] == []
 
