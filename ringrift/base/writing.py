@@ -112,6 +112,15 @@ def append_lines(path: Path) -> Generator[BinaryIO]:
 
 
 @contextmanager
+def lock_file(path: Path) -> Generator[None]:
+    """Wait for an exclusive lock on a file, which is created if necessary."""
+    with path.open("a") as file:
+        with suppress(OSError):  # Some file systems do not support locks.
+            fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
 def scratch_directory(parent: Path) -> Generator[Path]:
     """Yield a private directory for intermediate files that are too large for `/tmp`."""
     path = _choose_temporary_path(parent)

@@ -23,6 +23,8 @@ from ringrift.engine.verify import (
     short_hash,
 )
 
+RECORDED = "recorded"
+"""The player that repeats the moves of a loaded game."""
 _STEPS_BETWEEN_STATES = 25
 
 

@@ -27,6 +27,7 @@ from ringrift.stats.rating import Match, Rating, fit_ratings, head_to_head_diffe
 from ringrift.stats.scores import Score, build_histogram, check_diversity, confidence_interval
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import EvaluationDone
+from ringrift.wire.match_details import Endings
 
 NO_SEARCH = "none"
 
@@ -107,6 +108,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         judge: SHA-256 of the model that filtered the openings, if any.
         commit: The ringrift commit that played the match.
         version: 2 if the openings that the first player can win in one turn were skipped.
+        endings: Each game's winner and victory type, or none in the results of earlier releases.
     """
 
     lone: str
@@ -122,6 +124,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     commit: str
     seconds: float
     version: Literal[1, 2] = 1
+    endings: Endings = ()
 
     def __post_init__(self) -> None:
         lone, others = RatedPlayer.parse(self.lone), RatedPlayer.parse(self.others)
@@ -140,6 +143,8 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("blocks, openings and finals must have one entry per opening")
         if any(len(games) != seats for games in self.finals):
             raise ValueError(f"finals must have {seats} games per opening")
+        if self.endings and list(map(len, self.endings)) != list(map(len, self.finals)):
+            raise ValueError("endings must have one entry per game")
         build_histogram(self.blocks, seats)
 
     @property

@@ -155,6 +155,22 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     rule: SearchRule = "halving"
 
 
+class Recipe(msgspec.Struct, frozen=True):
+    """How a cluster trained a model, as recorded in the model's file.
+
+    Attributes:
+        version: The ringrift release.
+        games: The self-play games behind the model, including those of its starting model.
+        learning_rate: The rate of its training job, after scaling and feedback.
+        settings: The cluster's `pipeline` and `promotion` settings, by name.
+    """
+
+    version: str
+    games: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+    learning_rate: float
+    settings: dict[str, object]
+
+
 class TrainingJob(_Job, frozen=True, tag="training"):
     """Build a dataset from shards, train a model and publish it as a candidate.
 
@@ -183,6 +199,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
             any. The parent's weights and optimizer state carry over.
         teacher: A model of another architecture, if there is no parent. The new network copies its
             weights if they fit, and otherwise imitates it before training on the samples.
+        recipe: Stored in the model's file. It does not affect training.
     """
 
     out_dir: Path
@@ -209,6 +226,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     max_seconds: Annotated[float, msgspec.Meta(gt=0)] | None = None
     lookahead_version: LookaheadVersion = 1
     teacher: Weights | None = None
+    recipe: Recipe | None = None
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):
@@ -253,6 +271,11 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
         opponent_simulations: Replaces `simulations` for an opponent that is a model.
         served: Models use best-first search, and run their simulations per move on average. An
             opponent model also selects even openings with that search, instead of `judge`.
+        move_ms: Models use best-first search for this CPU time per move on average, instead of
+            simulations. Without `judge`, the openings are selected as for `served`.
+        opponent_url: The move server that plays under the name `opponent`.
+        details_path: A file for the `MatchDetails` of the result.
+        record_games: Include the games' moves in those details.
     """
 
     candidate: Weights
@@ -266,8 +289,12 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     judge: Weights | None = None
     games: tuple[Annotated[int, msgspec.Meta(ge=0, le=1_000_000)], ...] = ()
     undecided_openings: bool = True
-    opponent_simulations: Simulations | None = None
+    opponent_simulations: Annotated[int, msgspec.Meta(ge=0, le=4096)] | None = None
     served: bool = False
+    move_ms: Annotated[float, msgspec.Meta(gt=0)] | None = None
+    opponent_url: str | None = None
+    details_path: Path | None = None
+    record_games: bool = False
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob

@@ -21,7 +21,7 @@ runpy.run_module("ringrift.train.job", run_name="__main__")
 @pytest.mark.extended
 def test_judge_that_rejects_every_opening_is_reported(tmp_path, monkeypatch):
     job_command = (sys.executable, "-c", JOB_WITH_FEW_ATTEMPTS)
-    monkeypatch.setattr("ringrift.ops.match_runner.COMMAND", job_command)
+    monkeypatch.setattr("ringrift.ops.matches.runner.COMMAND", job_command)
     info, network = load_weights(get_model_path("hex8_2p"), Config.parse("hex8_2p"))
     network.state_dict()["value.wins.bias"][0] = 1000
     judge = save_weights(tmp_path, network, info).path

@@ -22,6 +22,17 @@ def number(description: str, minimum: int, maximum: int | None = None) -> Parame
     return Parameter(help=description, validator=validators.Number(gte=minimum, lte=maximum))
 
 
+def positive(description: str, maximum: float = 1e6) -> Parameter:
+    """Declare an option that takes a number above 0. Unlike `number`, this also rejects NaN."""
+
+    def check(_kind: object, value: float | None) -> None:
+        if value is not None and not 0 < value <= maximum:
+            raise ValueError(f"Must be above 0 and at most {maximum:,.0f}, got {value:g}.")
+
+    return Parameter(help=description, validator=check)
+
+
+Cores = Annotated[int | None, number("Number of CPU cores to use. Default: all available.", 1)]
 Profile = Annotated[NameOrPath, Parameter(help="Built-in profile name or path to a .toml file.")]
 NodeProfile = Annotated[
     NameOrPath | None,

@@ -1,7 +1,11 @@
 """Run evaluation jobs: load the players, play the match and report progress."""
 
+import time
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
+
+import msgspec
 
 from ringrift import builtin
 from ringrift.engine.board_sizes import is_large_board
@@ -10,14 +14,18 @@ from ringrift.engine.state import tables_for
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.games.match import Match, play_games, play_match
+from ringrift.train.games.match_log import MatchLog, MeteredPlayer
 from ringrift.train.games.openings import (
     Opening,
+    SearchFunction,
     derive_even_openings,
     derive_openings,
     make_value_function,
     random_openings,
 )
 from ringrift.train.games.player import NetworkPlayer, Player, ServedPlayer, baseline, match_player
+from ringrift.train.games.server_player import ServerPlayer
+from ringrift.train.games.timed_player import TimedPlayer
 from ringrift.train.inference.autotune import Precision
 from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
@@ -33,6 +41,7 @@ from ringrift.wire.job import (
     GamesDone,
     Weights,
 )
+from ringrift.wire.match_details import MatchDetails
 
 # Larger inference batches use more memory and are no faster on a CPU.
 _MAX_SLOTS = 128
@@ -40,6 +49,8 @@ _MAX_SLOTS = 128
 # that keeps the inference backend efficient.
 _SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 32
 _LARGE_BOARD_CONCURRENCY = 8
+_OPENING_ALLOWANCE = 32
+"""A timed match selects its openings with the search of a default promotion test."""
 
 EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
 """Function that loads an evaluator, given its weights and batch size."""
@@ -59,17 +70,19 @@ def run_evaluation(
         ValueError: A model or baseline is invalid, or too few openings were found.
     """
     started = world.clock()
-    arena = _Arena(
-        job, world, networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
-    )
-    if job.games:
-        listed = arena.play_listed_games()
-        return Finished(result=listed, partial=listed is None)
-    match = arena.play_blocks()
+    load = networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
+    with ExitStack() as stack:
+        arena = _Arena(job, world, load, stack)
+        if job.games:
+            listed = arena.play_listed_games()
+            return Finished(result=listed, partial=listed is None)
+        match = arena.play_blocks()
     if match is None:
         return Finished(result=None, partial=True)
+    if job.details_path is not None:
+        Path(job.details_path).write_bytes(msgspec.json.encode(arena.describe(match)))
     done = EvaluationDone(
-        opponent=job.opponent if isinstance(job.opponent, str) else job.opponent.sha256,
+        opponent=_get_name(job.opponent),
         blocks=match.blocks,
         rotations=match.rotations,
         distinct_openings=match.distinct_openings,
@@ -87,28 +100,27 @@ def run_evaluation(
 class _Arena:
     """The players and progress reporting of one evaluation job."""
 
-    def __init__(self, job: EvaluationJob, context: JobContext, load: EvaluatorLoader) -> None:
+    def __init__(
+        self, job: EvaluationJob, context: JobContext, load: EvaluatorLoader, stack: ExitStack
+    ) -> None:
         self.tables = tables_for(Config.parse(job.config))
         self._job, self._context, self._load = job, context, load
         self._seed, self._started = derive_seed(job.seed or job.run_id, "match"), context.clock()
         self._model_players: list[NetworkPlayer] = []
         self._concurrent_games = 1
-        candidate = self._create_player(job.candidate, job.simulations)
-        named = _resolve_opponent(job)
-        opponent = (
-            baseline(named, self.tables)
-            if isinstance(named, str)
-            else self._create_player(named, job.opponent_simulations or job.simulations)
-        )
-        self._lone: Player = opponent if job.reverse else candidate
-        self._others: Player = candidate if job.reverse else opponent
+        self._server: ServerPlayer | None = None
+        self._search_function: SearchFunction | None = None
+        self._log = MatchLog(self.tables)
+        candidate = self._create_player(self._load_model(job.candidate), job.simulations)
+        self._candidate = MeteredPlayer(candidate)
+        self._opponent = self._create_opponent(stack)
+        self._lone: Player = self._opponent if job.reverse else self._candidate
+        self._others: Player = self._candidate if job.reverse else self._opponent
         self._value_function = None
         if job.judge is not None:
             # With float32 on the local CPU, every node and release selects the same openings.
             judge = _load_local_evaluator(job, job.judge, "cpu", "float32")
             self._value_function = make_value_function(self.tables, judge)
-        # The opponent's own search selects them, so they are as reproducible as its games.
-        self._search_function = opponent.estimate if isinstance(opponent, ServedPlayer) else None
         self._reporter = ProgressReporter(
             context, unit=GAMES_UNIT, total=len(job.games) or job.openings * self.tables.players
         )
@@ -131,6 +143,21 @@ class _Arena:
             keep_partial=True,
             undecided=self._job.undecided_openings,
             search=self._search_function,
+            on_game=self._log.add,
+        )
+
+    def describe(self, match: Match) -> MatchDetails:
+        """Return the details of the result of `play_blocks`."""
+        job = self._job
+        openings = range(match.first_opening, match.first_opening + len(match.blocks))
+        names = [job.candidate.sha256, _get_name(job.opponent)][:: -1 if job.reverse else 1]
+        return MatchDetails(
+            self._log.list_endings(openings),
+            self._candidate.times,
+            self._opponent.times,
+            self._log.build_records(openings, *names) if job.record_games else (),
+            0 if self._server is None else self._server.rejected,
+            "" if self._server is None else self._server.first_rejection,
         )
 
     def play_listed_games(self) -> GamesDone | None:
@@ -184,18 +211,53 @@ class _Arena:
     def _count_result(self, lone_won: bool) -> None:
         self._candidate_wins += lone_won != self._job.reverse
 
-    def _create_player(self, weights: Weights, simulations: int) -> NetworkPlayer:
-        slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
-        evaluator = self._load(weights, slots)
-        concurrent_games = _choose_concurrency(self._job.config, evaluator)
-        # With a CPU opponent's limit, a GPU model would wait for the server with tiny batches.
-        self._concurrent_games = max(self._concurrent_games, concurrent_games)
-        # Each slot has a search tree, which takes megabytes on a large board.
-        slots = min(slots, concurrent_games)
-        create = ServedPlayer if self._job.served else match_player
-        player = create(self.tables, evaluator, simulations, slots=slots)
+    def _create_opponent(self, stack: ExitStack) -> MeteredPlayer:
+        job = self._job
+        if job.opponent_url is not None:
+            self._server = stack.enter_context(closing(ServerPlayer(self.tables, job.opponent_url)))
+            # A job stops only between rounds, and a slow server would make them long.
+            self._concurrent_games = 1
+            return MeteredPlayer(self._server, time.perf_counter)
+        named = _resolve_opponent(job)
+        if isinstance(named, str):
+            return MeteredPlayer(baseline(named, self.tables))
+        evaluator = self._load_model(named)
+        own = job.opponent_simulations
+        player = self._create_player(evaluator, job.simulations if own is None else own)
+        # The opponent's own search selects the openings, so they are as reproducible as its games.
+        if isinstance(player, ServedPlayer):
+            self._search_function = player.estimate
+        elif job.move_ms is not None and job.judge is None:
+            selector = ServedPlayer(self.tables, evaluator, _OPENING_ALLOWANCE, slots=1)
+            self._search_function = selector.estimate
+        return MeteredPlayer(player)
+
+    @property
+    def _slots(self) -> int:
+        return min(self._job.openings * self.tables.players, _MAX_SLOTS)
+
+    def _load_model(self, weights: Weights) -> SearchEvaluator:
+        if self._job.move_ms is not None:  # CPU time would not include the work of a GPU.
+            return _load_local_evaluator(self._job, weights, "cpu")
+        return self._load(weights, self._slots)
+
+    def _create_player(self, evaluator: SearchEvaluator, simulations: int) -> NetworkPlayer:
+        if self._job.move_ms is not None:
+            player = TimedPlayer(self.tables, evaluator, self._job.move_ms / 1000)
+        else:
+            concurrent_games = _choose_concurrency(self._job.config, evaluator)
+            # With a CPU opponent's limit, a GPU model would wait for the server with tiny batches.
+            self._concurrent_games = max(self._concurrent_games, concurrent_games)
+            # Each slot has a search tree, which takes megabytes on a large board.
+            slots = min(self._slots, concurrent_games)
+            create = ServedPlayer if self._job.served else match_player
+            player = create(self.tables, evaluator, simulations, slots=slots)
         self._model_players.append(player)
         return player
+
+
+def _get_name(player: Weights | str) -> str:
+    return player if isinstance(player, str) else player.sha256
 
 
 def _resolve_opponent(job: EvaluationJob) -> Weights | str:

@@ -16,6 +16,7 @@ from ringrift.engine.state import SEAT, Moves, Row, Tables
 from ringrift.stats.scores import Histogram, Score, build_histogram, check_diversity
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
+from ringrift.train.games.match_log import FinishedGame
 from ringrift.train.games.openings import (
     Opening,
     SearchFunction,
@@ -80,6 +81,7 @@ class _Game:
     legal: Moves
     rng: Rng
     savings: tuple[Savings, ...]  # by seat
+    moves: list[int]
     lone_has_moved: bool = False
 
 
@@ -99,6 +101,7 @@ def play_match(
     keep_partial: bool = False,
     undecided: bool = True,
     search: SearchFunction | None = None,
+    on_game: Callable[[FinishedGame], None] = lambda game: None,
 ) -> Match | None:
     """Play each opening with `lone` in every seat. Games start in the order of their openings.
 
@@ -121,6 +124,7 @@ def play_match(
             are discarded even if they are complete, because they favor short games.
         undecided: Skip the openings that the first player can win in one turn.
         search: Selects the openings that are close to even. It replaces `judge` and `undecided`.
+        on_game: Called with each finished game.
 
     Returns:
         The results, or None if `stopping` returned True and no block was kept.
@@ -145,6 +149,7 @@ def play_match(
         progress=progress,
         on_result=on_result,
         concurrent_games=concurrent_games or len(games),
+        on_game=on_game,
     )
     complete = len(results) // tables.players
     if complete < openings and not (keep_partial and complete):
@@ -178,6 +183,7 @@ def play_games(
     progress: Callable[[int, int], None],
     on_result: Callable[[bool], None],
     concurrent_games: int,
+    on_game: Callable[[FinishedGame], None] = lambda game: None,
 ) -> list[GameResult]:
     """Play (opening, seat) pairs in order. Return the results before the first unfinished game."""
     referee = Referee(tables)
@@ -185,10 +191,10 @@ def play_games(
     def start_game(position: int) -> _Game:
         opening, seat = games[position]
         state = starts[opening].start.copy()
-        legal, _ = referee.apply_forced_moves(state)
+        legal, forced = referee.apply_forced_moves(state)
         rng = seed_rng(derive_seed(seed, "game", opening, seat))
         savings = tuple(Savings() for _ in range(tables.players))
-        return _Game(position, seat, state, legal, rng, savings)
+        return _Game(position, seat, state, legal, rng, savings, forced)
 
     waiting = map(start_game, range(len(games)))
     running = list(islice(waiting, concurrent_games))
@@ -202,6 +208,9 @@ def play_games(
                 won = winning_seat(game.state) == game.seat
                 results[game.position] = GameResult(won, _hash_final_position(tables, game))
                 on_result(won)
+                opening = games[game.position][0]
+                start = starts[opening].start
+                on_game(FinishedGame(opening, game.seat, start, game.moves, game.state))
         running = [game for game in running if len(game.legal) > 0]
         running += islice(waiting, concurrent_games - len(running))
         progress(len(results), decisions)
@@ -232,4 +241,5 @@ def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Play
         ]
         moves = player.choose(positions)
         for game, move in zip(due, moves, strict=True):
-            game.legal, _ = referee.play(game.state, move)
+            game.legal, played = referee.play(game.state, move)
+            game.moves += played

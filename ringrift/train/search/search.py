@@ -349,9 +349,18 @@ class Search:
         # For so few slots, lists are faster than NumPy.
         return [slot for slot, each in enumerate(self._forest.status.tolist()) if each == DONE]
 
-    def _advance_compiled(self, loop: CompiledLoop) -> None:
+    def finish(self) -> None:
+        """Run every active slot's search to its end, without returning to Python if possible."""
+        while not {SEARCHING, WAITING}.isdisjoint(self._forest.status.tolist()):
+            if self._compiled is None:
+                self._advance_group()
+            else:
+                self._advance_compiled(self._compiled, self._forest.schedule.shape[1])
+
+    def _advance_compiled(self, loop: CompiledLoop, batches: int = 1) -> None:
         while True:
-            evaluated, capacity = loop.run(self._forest, self._symmetries, self._scratches[0], 1)
+            scratch = self._scratches[0]
+            evaluated, capacity = loop.run(self._forest, self._symmetries, scratch, batches)
             self.evaluations += evaluated
             if capacity == 0:
                 return

@@ -8,6 +8,7 @@ from ringrift.base.text import normalize_input
 from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
+from ringrift.engine.trace import RECORDED
 from ringrift.tui.draw.lines import Link
 from ringrift.tui.play.advisors import Advice, Advisor, Job, Question
 from ringrift.tui.play.labels import expand_labels, list_columns
@@ -17,7 +18,6 @@ from ringrift.tui.play.new_game import NewGameForm, OpenBuiltin, create_branch, 
 from ringrift.tui.play.refusals import explain_typed_move
 from ringrift.tui.play.review import Review
 from ringrift.tui.play.save_input import parse_save_command, separate_file_name
-from ringrift.tui.play.seats import RECORDED
 from ringrift.tui.play.selection import ARROW_OFFSETS, Selection
 from ringrift.tui.play.session import NO, NOT_YOUR_TURN, YES, Session
 from ringrift.tui.play.turns import list_recent_turns

@@ -4,12 +4,12 @@ from collections.abc import Callable
 
 from ringrift import builtin
 from ringrift.engine.config import Config
-from ringrift.engine.trace import new_start
+from ringrift.engine.trace import RECORDED, new_start
 from ringrift.player.levels import LEVELS
 from ringrift.player.positions import check_position
 from ringrift.tui.play.advisors import Advisor
 from ringrift.tui.play.position import Position
-from ringrift.tui.play.seats import BUILT_IN_PLAYERS, HUMAN, RECORDED
+from ringrift.tui.play.seats import BUILT_IN_PLAYERS, HUMAN
 from ringrift.tui.play.selection import ARROW_OFFSETS
 from ringrift.tui.play.session import Session
 from ringrift.tui.play.turns import SWAP

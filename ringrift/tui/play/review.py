@@ -10,10 +10,11 @@ from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import SWAP as SWAP_FIELD
+from ringrift.engine.trace import RECORDED
 from ringrift.player.positions import check_position
 from ringrift.tui.play.advisors import HINT_STRENGTH, Advisor, Job
 from ringrift.tui.play.position import Position
-from ringrift.tui.play.seats import HUMAN, RECORDED
+from ringrift.tui.play.seats import HUMAN
 from ringrift.tui.play.session import Session
 from ringrift.tui.play.turns import SWAP, Turn, iterate_turns_backward, try_moves
 from ringrift.tui.play.viewport import Viewport

@@ -11,10 +11,9 @@ from ringrift.engine.game import Game
 from ringrift.engine.heuristic import TURN_NAME
 from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
+from ringrift.engine.trace import RECORDED
 
 HUMAN = "human"
-RECORDED = "recorded"
-"""The player that repeats the moves of a loaded game."""
 _PLAYER_ALIASES = {"random": RANDOM_NAME, "heuristic": TURN_NAME}
 """Short player names and the baseline versions that they currently refer to."""
 

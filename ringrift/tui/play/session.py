@@ -15,7 +15,7 @@ from ringrift.base.text import normalize_input
 from ringrift.engine.config import quote_truncated
 from ringrift.engine.game import Game
 from ringrift.engine.state import Row
-from ringrift.engine.trace import Start, build_record, save_record
+from ringrift.engine.trace import RECORDED, Start, build_record, save_record
 from ringrift.player.levels import LEVELS, MAX_LEVEL, MIN_LEVEL, Level
 from ringrift.player.speed import MAX_MOVE_S
 from ringrift.registry.references import rebase_reference
@@ -28,7 +28,7 @@ from ringrift.tui.play.advisors import (
 )
 from ringrift.tui.play.move_text import abbreviate_move, match_moves
 from ringrift.tui.play.saved import SETTINGS_FIELD, Settings
-from ringrift.tui.play.seats import HUMAN, RECORDED, choose_baseline_move
+from ringrift.tui.play.seats import HUMAN, choose_baseline_move
 
 Waiting = Literal["person", "computer", "forced", "over"]
 

@@ -22,8 +22,10 @@ from ringrift.wire.check import STORED_STAGES
 from ringrift.wire.job import Finished, GamesDone, JobSpec
 from tools.record_known_answers import add_noise
 
-UNVARIED_FIELDS = {"threads", "recent_games_dir", "dataset_bytes", "heads"}
-"""Resource limits, a directory for display, and an option that workers never set."""
+LOCAL_MATCH_FIELDS = {"move_ms", "opponent_url", "details_path", "record_games"}
+UNVARIED_FIELDS = {"threads", "recent_games_dir", "dataset_bytes", "recipe", "heads"}
+UNVARIED_FIELDS |= LOCAL_MATCH_FIELDS
+"""Resource limits, a directory and metadata for display, and options that workers never set."""
 IRREPRODUCIBLE_VALUES = {"bfloat16"}
 
 

@@ -3,9 +3,7 @@
 Consecutive parts are merged, so a finished match is one line of `matches.jsonl`.
 """
 
-import fcntl
-from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -13,14 +11,16 @@ from msgspec.structs import replace
 
 from ringrift.base.config_names import count_players
 from ringrift.base.errors import UserError
-from ringrift.base.writing import atomic_write
+from ringrift.base.writing import atomic_write, lock_file
 from ringrift.build import PACKAGE, source_commit
-from ringrift.ops.match_runner import MatchPlan
+from ringrift.ops.matches.plan import MatchPart, MatchPlan
 from ringrift.stats.results import (
     MAX_FILE_BYTES,
+    NO_SEARCH,
     RatedPlayer,
     RawMatch,
     ResultsError,
+    Setting,
     build_raw_match,
     identify_games,
     prepare_for_append,
@@ -58,20 +58,25 @@ def _read_saved(out: Path, plan: MatchPlan) -> list[RawMatch]:
     ]
 
 
-def load_parts(out: Path, plan: MatchPlan) -> list[EvaluationDone]:
+def load_parts(out: Path, plan: MatchPlan) -> list[MatchPart]:
     """Return the saved results of the plan's openings, in order and without overlaps.
 
     Raises:
         ResultsError: The file is invalid, or another kind of match in it has the same games.
     """
     lone = _identify_players(plan)[0].text
-    parts: list[EvaluationDone] = []
+    parts: list[MatchPart] = []
     covered = 0
     for match in sorted(_read_saved(out, plan), key=lambda match: match.first_opening):
-        if (match.lone, match.judge, match.early) != (lone, _get_judge(plan), False):
+        if (match.lone, match.judge) != (lone, _get_judge(plan)):
             raise ResultsError(
                 f"{out / FILE_NAME} has a match of these players and this seed with another judge "
                 "or with the roles swapped, so games would count twice. Choose another --seed."
+            )
+        if match.early != (plan.sequential_elo is not None):
+            raise ResultsError(
+                f"{out / FILE_NAME} has a match of these players and this seed "
+                f"{'with' if match.early else 'without'} --sequential. Choose another --seed."
             )
         wanted = range(max(covered, match.first_opening), min(plan.openings, _get_end(match)))
         if wanted:
@@ -80,20 +85,21 @@ def load_parts(out: Path, plan: MatchPlan) -> list[EvaluationDone]:
     return parts
 
 
-def save_result(out: Path, plan: MatchPlan, result: EvaluationDone) -> None:
+def save_part(out: Path, plan: MatchPlan, played: MatchPart) -> None:
     """Add a part of a match to the results file. Raises `ResultsError` or `OSError`."""
     path = out / FILE_NAME
-    search = match_settings(plan.simulations)
     part = build_raw_match(
-        result,
+        played.result,
         *_identify_players(plan),
-        {search_hash(search): search},
+        {search_hash(search): search for search in _list_searches(plan) if search is not None},
         seed=plan.seed,
         judge=_get_judge(plan),
         commit=source_commit(PACKAGE) or "unknown",
         undecided_openings=plan.undecided_openings,
     )
-    with _lock_directory(out):
+    part = replace(part, early=plan.sequential_elo is not None, endings=played.endings)
+    # Other matches may share the directory. The file itself is replaced while locked.
+    with lock_file(out / f".{FILE_NAME}.lock"):
         matches = _insert_part(read_raw(path) if path.exists() else [], part)
         content = msgspec.json.Encoder().encode_lines(matches)
         if len(content) > MAX_FILE_BYTES:
@@ -111,13 +117,15 @@ def _insert_part(matches: list[RawMatch], part: RawMatch) -> list[RawMatch]:
         if is_same and match.repeats(part):
             raise ResultsError("another process is playing the same match")
         first, second = sorted((match, part), key=lambda each: each.first_opening)
-        if is_same and match.commit == part.commit and _get_end(first) == second.first_opening:
+        is_alike = match.commit == part.commit and bool(match.endings) == bool(part.endings)
+        if is_same and is_alike and _get_end(first) == second.first_opening:
             place = min(place, len(kept))
             part = replace(
                 first,
                 openings=first.openings + second.openings,
                 blocks=first.blocks + second.blocks,
                 finals=first.finals + second.finals,
+                endings=first.endings + second.endings,
                 seconds=first.seconds + second.seconds,
             )
         else:
@@ -126,10 +134,10 @@ def _insert_part(matches: list[RawMatch], part: RawMatch) -> list[RawMatch]:
     return kept
 
 
-def _extract_part(plan: MatchPlan, match: RawMatch, openings: range) -> EvaluationDone:
+def _extract_part(plan: MatchPlan, match: RawMatch, openings: range) -> MatchPart:
     selected = slice(openings.start - match.first_opening, openings.stop - match.first_opening)
     finals = match.finals[selected]
-    return EvaluationDone(
+    result = EvaluationDone(
         opponent=plan.opponent_name,
         blocks=match.blocks[selected],
         rotations=count_players(plan.config),
@@ -141,17 +149,24 @@ def _extract_part(plan: MatchPlan, match: RawMatch, openings: range) -> Evaluati
         openings=match.openings[selected],
         finals=finals,
     )
+    return MatchPart(result, match.endings[selected])
 
 
 def _identify_players(plan: MatchPlan) -> tuple[RatedPlayer, RatedPlayer]:
     """Return the player in the single seat, and the player in the other seats."""
-    key = search_hash(match_settings(plan.simulations))
-    candidate = RatedPlayer(plan.config, plan.candidate.sha256, key)
-    if isinstance(plan.opponent, str):
-        opponent = RatedPlayer(plan.config, plan.opponent)
-    else:
-        opponent = RatedPlayer(plan.config, plan.opponent.sha256, key)
+    own, other = (NO_SEARCH if it is None else search_hash(it) for it in _list_searches(plan))
+    candidate = RatedPlayer(plan.config, plan.candidate.sha256, own)
+    opponent = RatedPlayer(plan.config, plan.opponent_name, other)
     return (opponent, candidate) if plan.reverse else (candidate, opponent)
+
+
+def _list_searches(plan: MatchPlan) -> list[Mapping[str, Setting] | None]:
+    """Return the candidate's search settings, and the opponent's if it is a model."""
+    other = plan.simulations if plan.opponent_simulations is None else plan.opponent_simulations
+    searches: list[Mapping[str, Setting]] = [match_settings(it) for it in (plan.simulations, other)]
+    if plan.move_ms is not None:
+        searches = [{"rule": "best-first", "move_ms": plan.move_ms}] * 2
+    return [searches[0], None if isinstance(plan.opponent, str) else searches[1]]
 
 
 def _get_judge(plan: MatchPlan) -> str | None:
@@ -160,12 +175,3 @@ def _get_judge(plan: MatchPlan) -> str | None:
 
 def _get_end(match: RawMatch) -> int:
     return match.first_opening + len(match.blocks)
-
-
-@contextmanager
-def _lock_directory(directory: Path) -> Generator[None]:
-    """Exclude other matches that share the directory. The file itself is replaced while locked."""
-    with (directory / f".{FILE_NAME}.lock").open("a") as lock:
-        with suppress(OSError):  # Some file systems do not support locks.
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        yield

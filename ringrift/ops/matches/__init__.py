@@ -1,0 +1,1 @@
+"""`ringrift match`: play matches on this machine. `workflow` is the entry point."""
