@@ -66,7 +66,6 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
         "cluster",
         "registry/connection",
         "deploy",
-        "learn",
         "node",
         "settings",
         "sim",

@@ -1,32 +1,24 @@
-"""`ringrift learn`: run the whole training pipeline on one machine, in one terminal.
+"""`ringrift learn`: run a standalone node from a starting model until a limit.
 
 ringrift learn --config hex8_2p --minutes 60
+ringrift learn --from builtin --set pipeline.learning_rate=0.001 --cpu-minutes 30 --out run
 """
 
 import os
-import signal
-import sys
-import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.base.errors import UserError
-from ringrift.cli.shared.output import warn
+from ringrift.cli.shared.options import Cores, number, parse_config_name, positive
+from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.paths import require_utf8
-from ringrift.settings.location.locate import locate_run
-
-if TYPE_CHECKING:
-    from ringrift.learn.events import Event
-    from ringrift.learn.run import LearningRun
-
-STATUS_INTERVAL_S = 10.0
+from ringrift.cli.shared.runs import RANDOM_WEIGHTS, Assignments, RunConfig, RunProfile, Start
 
 
 def learn(
     *,
-    config: Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")],
+    config: RunConfig = None,
     out: Annotated[
         Path | None,
         Parameter(
@@ -35,12 +27,21 @@ def learn(
             validator=require_utf8,
         ),
     ] = None,
+    start: Start = RANDOM_WEIGHTS,
+    profile: RunProfile = None,
+    assignments: Assignments = (),
+    cpu_minutes: Annotated[
+        float | None, positive("Stop after this much CPU time in jobs, in total.")
+    ] = None,
+    games: Annotated[int | None, number("Stop after this many games, in total.", 1)] = None,
     minutes: Annotated[
         float | None,
-        Parameter(help="Total time limit, including time before a resume. Default: no limit."),
+        positive("Total time limit, including time before a resume. Default: no limit."),
     ] = None,
     once: Annotated[bool, Parameter(help="Stop after one training job.")] = False,
-    seed: Annotated[int, Parameter(help="Random seed. Fixed once the run has started.")] = 0,
+    seed: Annotated[
+        int | None, Parameter(help="Random seed. Fixed once the run has started. Default: 0.")
+    ] = None,
     learning_rate: Annotated[
         float | None, Parameter(help="Learning rate. Use 0 for a control run that does not learn.")
     ] = None,
@@ -51,147 +52,42 @@ def learn(
             "heuristic-3, which is slow on large boards."
         ),
     ] = None,
-    cores: Annotated[
-        int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
-    ] = None,
-    json: Annotated[bool, Parameter(help="Print each event as a line of JSON.")] = False,
+    cores: Cores = None,
+    json: Annotated[
+        bool, Parameter(help="Print each event, and then the result, as a line of JSON.")
+    ] = False,
 ) -> None:
     """Train one game configuration on this machine.
 
-    Runs its own standalone node. Starts from random weights, or resumes the run in --out. Ctrl-C
-    stops it and saves unfinished games for the next run.
+    Runs a standalone node without ports, from random weights or from a model, and ends by naming
+    its best model. With --cpu-minutes or --games, it first trains on its last games. Ctrl-C stops
+    it and saves unfinished games. Run it again with the same --out to resume.
     """
-    import trio
+    from ringrift.ops.learn.directory import Limits
+    from ringrift.ops.learn.prepare import RunRequest
+    from ringrift.ops.learn.result import format_result
+    from ringrift.ops.learn.workflow import run_learn
+    from ringrift.settings.assignments import parse_assignments
 
-    from ringrift.base.clock import EventLoopClock, WorkingClock
-    from ringrift.base.limits import detect_usable_cores
-    from ringrift.learn.journal import Journal
-    from ringrift.learn.run import LearnError, LearningRun
-    from ringrift.learn.start import build_run_settings, create_or_resume_run
-
-    if minutes is not None and not 0 < minutes < 1e6:
-        raise UserError(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.")
-    count = detect_usable_cores() if cores is None else cores
-    if count < 1:
-        raise UserError(f"--cores must be at least 1, got {count}.")
-    config = config.lower()
-    directory = locate_run(config, out, warn)
-    try:
-        baseline = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
-        settings = build_run_settings(config, seed, learning_rate, baseline)
-        journal = Journal(directory / "journal", time.sleep)
-        progress = create_or_resume_run(journal, settings, explicit_rate=learning_rate is not None)
-    except OSError as error:
-        raise UserError(
-            f"Cannot write to {directory} ({error.strerror}); choose another --out."
-        ) from error
-    limit_s = None if minutes is None else 60 * minutes
-    learning = LearningRun(
-        directory, journal, progress, count, WorkingClock(), limit_s, lambda event: None, once
+    shorthands = {
+        "pipeline.learning_rate": learning_rate,
+        "pipeline.warm_start": "heuristic-3" if warm_start == "heuristic" else warm_start,
+        "worker.slots": cores,
+    }
+    texts = [f"{name}={value}" for name, value in shorthands.items() if value is not None]
+    config = None if config is None else parse_config_name(config, "--config")
+    request = RunRequest(
+        config, seed, profile, dict(os.environ), parse_assignments([*assignments, *texts])
     )
-    display = _RunDisplay(learning, as_json=json)
-    learning.on_change = display
-    problem: str | None = None
-    try:
-        trio.run(run_with_signals, learning, clock=EventLoopClock())
-    except* LearnError as errors:
-        problem = " ".join(map(str, errors.exceptions))
-    finally:
-        display.close()
-    if problem is not None:
-        raise UserError(problem, exit_code=1)
-    if display.pipe_closed:
-        raise BrokenPipeError
+    limits = Limits(minutes and 60 * minutes, cpu_minutes and round(60 * cpu_minutes, 3), games)
+    print_line = print_json if json else print
 
+    def show(item: object) -> None:
+        print_line(item)
+        print(end="", flush=True)
 
-async def run_with_signals(learning: "LearningRun") -> None:
-    """Run the training pipeline. SIGINT and SIGTERM stop it gracefully; SIGTSTP suspends it."""
-    import trio
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(_stop_on_signals, learning, signal.SIGINT, signal.SIGTERM)
-        nursery.start_soon(_forward_suspend, learning)
-        await learning.run()
-        nursery.cancel_scope.cancel()
-
-
-async def _stop_on_signals(learning: "LearningRun", *signals: int) -> None:
-    import trio
-
-    with trio.open_signal_receiver(*signals) as received:
-        async for _ in received:
-            learning.stop()
-
-
-async def _forward_suspend(learning: "LearningRun") -> None:
-    """Forward Ctrl-Z to job processes, which are in their own process groups."""
-    import trio
-
-    with trio.open_signal_receiver(signal.SIGTSTP) as received:
-        async for _ in received:
-            learning.send_signal(signal.SIGSTOP)
-            os.kill(os.getpid(), signal.SIGSTOP)  # Returns when this process is resumed.
-            learning.send_signal(signal.SIGCONT)
-
-
-class _RunDisplay:
-    """Output for a run: a live page on a terminal, or one line per event otherwise.
-
-    If the output pipe closes, the run stops gracefully and `pipe_closed` is set.
-    """
-
-    def __init__(self, learning: "LearningRun", *, as_json: bool) -> None:
-        self._learning = learning
-        self._json = as_json
-        self._last = -STATUS_INTERVAL_S
-        self._live = None
-        self.pipe_closed = False
-        if sys.stdout.isatty() and not as_json:
-            from rich.live import Live
-
-            self._live = Live(auto_refresh=False, screen=False)
-            self._live.start()
-
-    def __call__(self, event: "Event | None") -> None:
-        if self.pipe_closed:
-            return
-        try:
-            self._show(event)
-        except BrokenPipeError:
-            self.pipe_closed = True
-            self._learning.stop()
-
-    def _show(self, event: "Event | None") -> None:
-        from ringrift.learn import view
-
-        learning = self._learning
-        now = learning.clock.now()
-        if self._json:
-            if event is not None:
-                import msgspec
-
-                print(msgspec.json.encode(event).decode(), flush=True)
-        elif self._live is not None:
-            if event is not None or now - self._last >= 0.5:
-                from rich.text import Text
-
-                self._last = now
-                lines = view.render_page(
-                    learning.progress, learning.activities, learning.at_s, learning.limit_s
-                )
-                self._live.update(Text("\n".join(lines)), refresh=True)
-        else:
-            for line in [] if event is None else view.format_event(learning.progress, event):
-                print(line, flush=True)
-            if now - self._last >= STATUS_INTERVAL_S:
-                self._last = now
-                activities = learning.activities.values()
-                print(
-                    view.format_status_line(learning.progress, learning.at_s, activities),
-                    flush=True,
-                )
-
-    def close(self) -> None:
-        """Restore the terminal."""
-        if self._live is not None:
-            self._live.stop()
+    with start.open_registry() as registry, Console() as console:
+        result = run_learn(
+            request, start.model, out, limits, registry, console, show, once=once, as_events=json
+        )
+    print_line(result if json else "\n".join(format_result(result)))

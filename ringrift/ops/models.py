@@ -2,10 +2,12 @@
 
 import os
 import shutil
+import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ringrift.base.errors import as_user_error
+from ringrift.base.processes import PYTHON
 from ringrift.engine.config import Config
 from ringrift.ops import Reporter
 from ringrift.registry.errors import ModelError
@@ -24,6 +26,36 @@ def announce_compilation(reporter: Reporter) -> None:
         reporter.note("Compiling the game engine (first run only).")
 
 
+def compile_missing_kernels(reporter: Reporter) -> None:
+    """Compile a node's kernels in advance, so that no CPU budget pays for them."""
+    from ringrift.train.runner.kernel_status import list_missing_groups
+
+    if list_missing_groups():
+        reporter.note("Compiling the kernels (first run only). This takes a few minutes.")
+        # A failure is not fatal, because the first job compiles what is missing and reports errors.
+        with subprocess.Popen((*PYTHON, "-m", "ringrift.train.runner.precompile")):
+            pass
+
+
+def resolve_model(
+    registry: ModelRegistry, option: str, text: str, config: str | None
+) -> ResolvedModel:
+    """Resolve an option's model. An existing file takes precedence over other meanings."""
+    is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
+    with as_user_error(ModelError, option=option):
+        return registry.resolve(Path(text) if is_file else text, config)
+
+
+def validate_model(model: ResolvedModel, option: str, reporter: Reporter) -> None:
+    """Check that a model runs. This imports PyTorch, so check everything else first."""
+    from ringrift.train.network.weights import WeightsError
+    from ringrift.train.training.validation import load_validated_model
+
+    announce_compilation(reporter)
+    with as_user_error(WeightsError, option=option):
+        load_validated_model(model.path, Config.parse(model.config), model.sha256)
+
+
 def load_model(
     registry: ModelRegistry,
     option: str,
@@ -34,26 +66,17 @@ def load_model(
 ) -> tuple[Weights, str]:
     """Resolve an option's model, check that it runs, and return its file and configuration.
 
-    An existing file takes precedence over other meanings of `text`. With `copy_to`, the result is
-    a copy in that directory, which stays valid if the original is replaced.
+    With `copy_to`, the result is a copy in that directory, which stays valid if the original is
+    replaced.
     """
-    is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
-    with as_user_error(ModelError, option=option):
-        model = registry.resolve(Path(text) if is_file else text, config)
+    model = resolve_model(registry, option, text, config)
     if model.generation is not None or model.is_builtin:
         reporter.note(f"{option}: using {model.label}.")
     path = model.path
     if copy_to is not None:
         with as_user_error(OSError, option=option):
             path = shutil.copyfile(model.path, copy_to / f"{model.sha256}.safetensors")
-
-    # Import PyTorch last, so that an invalid reference is rejected quickly.
-    from ringrift.train.network.weights import WeightsError
-    from ringrift.train.training.validation import load_validated_model
-
-    announce_compilation(reporter)
-    with as_user_error(WeightsError, option=option):
-        load_validated_model(model.path, Config.parse(model.config), model.sha256)
+    validate_model(model, option, reporter)
     return Weights(model.sha256, str(path)), model.config
 
 

@@ -1,7 +1,7 @@
 """Describe a model's status, training job and match results."""
 
 import math
-from typing import Final, Protocol
+from typing import Final
 
 from ringrift.base.config_names import count_players
 from ringrift.base.format import plural
@@ -22,20 +22,7 @@ def format_status(status: str) -> str:
     return _STATUS_LABELS.get(status, status)
 
 
-class Losses(Protocol):
-    """The results of a training job, from the API or from the journal of `ringrift learn`."""
-
-    @property
-    def policy_loss(self) -> float: ...
-    @property
-    def value_loss(self) -> float: ...
-    @property
-    def holdout_policy_loss(self) -> float | None: ...
-    @property
-    def holdout_value_loss(self) -> float | None: ...
-
-
-def format_losses(job: Losses) -> str:
+def format_losses(job: TrainingView) -> str:
     """Format a job's policy and value losses and, if they are known, its validation losses."""
     losses = f"training policy loss {job.policy_loss:.3f}, value loss {job.value_loss:.3f}"
     if job.holdout_policy_loss is None or job.holdout_value_loss is None:
@@ -59,7 +46,7 @@ def compute_guessing_loss(config: str) -> float:
     return math.log(count_players(config))
 
 
-def format_value_loss(job: Losses, config: str) -> str:
+def format_value_loss(job: TrainingView, config: str) -> str:
     """Compare a job's validation value loss with the loss of guessing."""
     guessing = compute_guessing_loss(config)
     loss = job.holdout_value_loss

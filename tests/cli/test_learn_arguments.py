@@ -9,8 +9,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ringrift.cli.learn import learn
-from ringrift.learn.run import LearningRun
 from tests.support.cli import ringrift
 from tests.support.paths import ROOT
 from tests.support.processes import open_process
@@ -23,7 +21,11 @@ from tests.support.processes import open_process
         (("--config", "hex8_2p", "--minutes", "nan"), "got nan"),
         (("--config", "hex8_2p", "--minutes", "inf"), "got inf"),
         (("--config", "hex8_2p", "--cores", "0"), "--cores"),
-        (("--config", "hex8_2p", "--learning-rate", "2"), "learning-rate"),
+        (("--config", "hex8_2p", "--learning-rate", "2"), "learning_rate"),
+        (("--set", "pipeline.learnig_rate=0.1"), "did you mean pipeline.learning_rate"),
+        (("--learning-rate", "0.1", "--set", "pipeline.learning_rate=0.2"), "set twice"),
+        (("--data", "elsewhere"), "need --from"),
+        (("--from", "absent.safetensors"), "absent.safetensors cannot be read"),
     ],
 )
 def test_learn_rejects_invalid_arguments_without_creating_files(
@@ -32,7 +34,7 @@ def test_learn_rejects_invalid_arguments_without_creating_files(
     done = ringrift("learn", *arguments, "--out", str(tmp_path / "run"))
     assert done.returncode == 2
     assert expected in done.stderr
-    assert len(done.stderr.splitlines()) == 1
+    assert "Traceback" not in done.stderr
     assert not (tmp_path / "run").exists()
 
 
@@ -71,13 +73,16 @@ def test_learn_makes_the_run_directory_absolute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Job processes have their own working directory, so a relative path would break."""
-    runs: list[LearningRun] = []
+    runs: list[Path] = []
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("trio.run", lambda _run, learning, **_: runs.append(learning))
-    learn(config="hex8_2p", out=Path("runs/one"))
-    [run] = runs
-    run.journal.close()
-    assert run.directory == tmp_path / "runs" / "one"
+
+    def run(runner) -> None:
+        runs.append(runner.directory.path)
+        raise SystemExit(0)
+
+    monkeypatch.setattr("ringrift.ops.learn.runner.Runner.run_until_signal", run)
+    assert ringrift("learn", "--out", "runs/one").returncode == 0
+    assert runs == [tmp_path / "runs" / "one"]
 
 
 @pytest.mark.extended
@@ -93,11 +98,11 @@ def test_learn_stops_gracefully_on_sigterm_and_resumes(tmp_path: Path) -> None:
         ) as run:
             # A child process alone does not show that the run has started: importing trio runs
             # ldconfig.
-            assert json.loads(run.stdout.readline())["type"] == "started"
+            assert json.loads(run.stdout.readline())["name"]
             while not (children := psutil.Process(run.pid).children(recursive=True)):
                 assert run.poll() is None
                 time.sleep(0.05)
             run.terminate()
             _, errors = run.communicate(timeout=60)
-        assert (run.returncode, errors) == (0, "")
+        assert (run.returncode, len(errors.splitlines())) == (0, 1), errors
         assert not any(child.is_running() for child in children)

@@ -22,10 +22,6 @@ from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.table import encode_row
 from ringrift.cluster.state.work import Needs
 from ringrift.engine.config import Config
-from ringrift.learn.journal import Journal
-from ringrift.learn.journal_sync import find_missing_events
-from ringrift.learn.migrate import migrate_legacy_run
-from ringrift.learn.start import build_run_settings, create_or_resume_run
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
@@ -36,6 +32,8 @@ from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.ready import HardState, SnapshotMetadata
 from ringrift.node.raft.storage import RecoveredState, Storage
+from ringrift.ops.learn.directory import RunDirectory
+from ringrift.ops.learn.legacy.conversion import convert_legacy_run
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
 from ringrift.train.data.shards import read_shard
@@ -426,18 +424,12 @@ def test_standalone_directory_keeps_its_games_models_and_history(tmp_path: Path)
 @pytest.mark.extended
 def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
     run = shutil.copytree(HERE / "learn", tmp_path / "learn")
-    journal = Journal(run / "journal", lambda pause_s: None)
-    progress = create_or_resume_run(journal, build_run_settings(CONFIG, seed=0, learning_rate=None))
-    assert (progress.games, progress.full_rows, round(progress.at_s)) == (105, 1702, 134)
-    assert [len(candidate.pairings) for candidate in progress.candidates] == [1, 0, 0]
-    assert progress.candidates[0].pairings["random-1"].histogram == (0, 6, 14)
-    migrate_legacy_run(run, progress, pytest.fail, 1_000_000, lambda digits: "1" * digits)
-    journal.close()
+    assert round(convert_legacy_run(RunDirectory(run)).elapsed_s) == 134
     paths = NodePaths(run)
     state, blobs = inspect_log(paths).state, BlobStore(paths.blobs)
     totals, row = state.shards.totals_for(CONFIG), state.configs.rows[CONFIG]
     assert (totals.games, totals.full_rows, row.generation) == (105, 1702, 3)
-    assert row.rows_fitted == progress.seen_rows
+    assert row.rows_fitted == max(model.rows_seen for model in state.models.for_config(CONFIG))
     models = state.models.for_config(CONFIG)
     assert [len(model.matches) for model in models] == [1, 0, 0]
     assert models[0].matches["random-1"].histogram == (0, 6, 14)
@@ -446,7 +438,6 @@ def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
         load_weights(run / f"models/{model.sha256}.safetensors", BOARD, model.sha256)
     for sha256, shard in state.shards.rows.items():
         assert len(read_shard(blobs.path(sha256), sha256)[1]) == shard.facts.games
-    assert find_missing_events(state, progress, 0.0) == []
 
 
 @pytest.mark.extended

@@ -3,7 +3,7 @@
     python -m tests.soak.learn_crash --out DIR --minutes 60 [--kills 10] [--seed 2]
 
 Sends SIGKILL to the whole process tree at uniformly random points in compute time, then resumes the
-run. Acknowledged journal events must survive unchanged. Finally, every shard's hash is verified and
+run. Committed games must survive. Finally, every shard's hash is verified and
 games are checked for duplicates. Short games can have identical moves, so the check also compares
 search values, which differ because each game uses its own random symmetries.
 
@@ -21,20 +21,16 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.learn.events import Event, ShardAdded
-from ringrift.learn.journal import read_events
-from ringrift.learn.progress import Progress, replay_events
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobStore
+from ringrift.node.lifecycle.recovery import inspect_log
+from ringrift.ops.learn.directory import RunDirectory
+from ringrift.settings.directory import NodePaths
 from ringrift.train.data.shards import read_shard
 
 
-def load_events(directory: Path) -> list[Event]:
-    journal = directory / "journal"
-    return read_events(journal.read_bytes(), str(journal))[0] if journal.exists() else []
-
-
-def load_progress(directory: Path) -> Progress | None:
-    return replay_events(load_events(directory))
+def load_state(directory: Path) -> ClusterState:
+    return inspect_log(NodePaths(directory)).state
 
 
 def start(command: list[str]) -> subprocess.Popen[bytes]:
@@ -55,8 +51,8 @@ def kill_process_tree(parent: subprocess.Popen[bytes]) -> int:
 def wait_for_compute_time(directory: Path, parent: subprocess.Popen[bytes], at_s: float) -> bool:
     """Wait for `at_s` seconds of compute time. Return False if the run exits first."""
     while parent.poll() is None:
-        progress = load_progress(directory)
-        remaining_s = at_s - (progress.at_s if progress is not None else 0.0)
+        record = RunDirectory(directory).read()
+        remaining_s = at_s - (0.0 if record is None else record.elapsed_s)
         if remaining_s <= 0:
             return True
         time.sleep(max(1.0, remaining_s / 2))  # polling competes with the run for CPU
@@ -91,42 +87,37 @@ def main() -> int:
     ]
     rng = random.Random(options.seed)
     kill_times = sorted(rng.uniform(0, 60 * options.minutes) for _ in range(options.kills))
-    mismatches = kills = 0
+    losses = kills = 0
     parent = start(command)
     for at_s in kill_times:
         if not wait_for_compute_time(directory, parent, at_s):
             print(f"the run ended before the kill at {at_s:.0f} s", flush=True)
             break
         time.sleep(rng.uniform(0, 3))
-        acknowledged = load_events(directory)
+        before = load_state(directory).shards.totals_for(options.config).games
         processes = kill_process_tree(parent)
         kills += 1
-        after = load_events(directory)
-        totals = [
-            sum(e.games for e in seen if isinstance(e, ShardAdded))
-            for seen in (acknowledged, after)
-        ]
-        mismatches += after[: len(acknowledged)] != acknowledged
+        after = load_state(directory).shards.totals_for(options.config).games
+        losses += after < before
         print(
-            f"kill {kills} at {at_s:.0f} s: {processes} processes, {totals[0]} games acknowledged "
-            f"before, {totals[1]} after",
+            f"kill {kills} at {at_s:.0f} s: {processes} processes, {before} games acknowledged "
+            f"before, {after} after",
             flush=True,
         )
         parent = start(command)
     parent.wait()
-    progress = load_progress(directory)
-    if progress is None or parent.returncode != 0:
+    if parent.returncode != 0:
         print(f"the run ended with exit status {parent.returncode}")
         return 1
-    games, distinct = count_games(progress.shards, directory)
+    shards = load_state(directory).shards.rows
+    stored = sum(shard.facts.games for shard in shards.values())
+    games, distinct = count_games(shards, directory)
     print(
-        f"{kills} kills in {progress.at_s / 60:.1f} min: {progress.games} games acknowledged, "
-        f"{games} read back, {distinct} distinct; "
-        f"{progress.duplicate_shards} duplicate shards rejected, "
-        f"{progress.lost_games} games lost, {mismatches} journal mismatches"
+        f"{kills} kills: {stored} games acknowledged, {games} read back, {distinct} distinct; "
+        f"{losses} kills lost games"
     )
-    intact = 0 < progress.games == games == distinct  # a run with no games proves nothing
-    return int(bool(mismatches) or bool(progress.lost_games) or not intact)
+    intact = 0 < stored == games == distinct  # a run with no games proves nothing
+    return int(bool(losses) or not intact)
 
 
 if __name__ == "__main__":

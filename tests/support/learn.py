@@ -1,23 +1,26 @@
 """Factories for journal events and learning runs."""
 
 import sys
-import time
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
+from msgspec import structs
+
 from ringrift.base.clock import WorkingClock
-from ringrift.learn.events import (
+from ringrift.cluster.state.state import ClusterState
+from ringrift.ops.learn.directory import Limits, RunDirectory
+from ringrift.ops.learn.legacy.events import (
     CpuTimeUsed,
     Event,
     MatchPlayed,
-    RunCreated,
     Settings,
     ShardAdded,
     TrainingFinished,
 )
-from ringrift.learn.journal import Journal
-from ringrift.learn.progress import Progress, replay_events
-from ringrift.learn.run import LearningRun
-from ringrift.learn.start import build_run_settings, create_or_resume_run
+from ringrift.ops.learn.legacy.progress import Progress
+from ringrift.ops.learn.prepare import RunRequest, prepare_run
+from ringrift.ops.learn.runner import Runner
 from tests.support.paths import FAKE_JOB
 
 SETTINGS = Settings(config="hex8_2p", seed=7)
@@ -86,23 +89,36 @@ def cpu_time_used(stage: str, core_seconds: float, at_s: float = 0.0) -> CpuTime
 
 
 def make_progress(*events: Event, settings: Settings = SETTINGS) -> Progress:
-    found = replay_events([RunCreated(settings, "0"), *events])
-    assert found is not None
-    return found
+    progress = Progress(settings)
+    for event in events:
+        progress.apply(event)
+    return progress
 
 
-def make_run(
-    directory: Path, behavior: str = "good", *, once: bool = False, pace_s: float = 0.01
-) -> LearningRun:
-    journal = Journal(directory / "journal", time.sleep)
-    return LearningRun(
-        directory,
-        journal,
-        create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None)),
-        cores=2,
-        clock=WorkingClock(),
-        limit_s=None,
-        on_change=lambda event: None,
-        once=once,
-        command=(sys.executable, str(FAKE_JOB), behavior, str(pace_s)),
-    )
+def make_request(**changes) -> RunRequest:
+    return replace(RunRequest("hex8_2p", 1, None, {}, {}), **changes)
+
+
+def make_runner(
+    path: Path,
+    behavior: str = "good",
+    *,
+    once: bool = False,
+    pace_s: float = 0.01,
+    limits: Limits = Limits(),  # noqa: B008 - frozen
+    until: Callable[[ClusterState], object] = lambda state: False,
+    request: RunRequest | None = None,
+) -> Runner:
+    """Return a run with two slots and fake jobs, which stops once `until` holds."""
+    directory = RunDirectory(path)
+    record, settings = prepare_run(directory, request or make_request())
+    command = (sys.executable, str(FAKE_JOB), behavior, str(pace_s))
+    worker = structs.replace(settings.worker, slots=2, command=command)
+
+    async def on_poll(node) -> None:
+        if until(node.context.state()):
+            runner.stop()
+
+    settings = structs.replace(settings, worker=worker)
+    runner = Runner(directory, record, settings, limits, once, WorkingClock(), on_poll)
+    return runner

@@ -99,6 +99,12 @@ def import_model(tables: Tables, command: c.ImportNetwork, position: LogPosition
     if len(models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
     row = tables.configs.rows[config] = replace(row, generation=row.generation + 1)
+    imported = Imported(
+        command.source, command.by, command.bytes, command.state, command.architecture
+    )
+    if command.earlier_games is not UNSET:
+        architecture = command.architecture or None
+        imported = replace(imported, architecture=architecture, earlier_games=command.earlier_games)
     events = models.publish(
         Model(
             sha256=command.model,
@@ -114,9 +120,7 @@ def import_model(tables: Tables, command: c.ImportNetwork, position: LogPosition
             training=None,
             copies=(position.owner,),
             state_copies=() if command.state is None else (position.owner,),
-            imported=Imported(
-                command.source, command.by, command.bytes, command.state, command.architecture
-            ),
+            imported=imported,
         )
     )
     return Effect(Done.of("model_imported", config=config, generation=row.generation), events)

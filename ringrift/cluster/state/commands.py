@@ -301,6 +301,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
         outlook: Whether it uses lookahead features (format 9).
         architecture: The description produced by `train.base.header`, if known (format 15).
         lookahead_version: The version of its lookahead features, unless that is 1 (format 17).
+        earlier_games: The games behind a model whose training is to continue (format 19).
     """
 
     config: ConfigName
@@ -312,6 +313,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
     outlook: bool | UnsetType = UNSET
     architecture: ArchitectureName | UnsetType = UNSET
     lookahead_version: Literal[2] | UnsetType = UNSET
+    earlier_games: Count | UnsetType = UNSET
 
 
 class NoOp(CommandBase, frozen=True, tag="blank"):

@@ -147,6 +147,8 @@ class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
         bytes: Size of the weights file.
         state: Hash of the optimizer state.
         architecture: The architecture of a transferred (format 12) or imported (format 15) model.
+        earlier_games: The games behind a model whose training continues here as it would in its own
+            cluster (format 19). Other imports are fine-tuned first.
     """
 
     source: Line
@@ -154,6 +156,7 @@ class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
     bytes: Count
     state: Sha256 | None
     architecture: str | UnsetType | None = UNSET
+    earlier_games: Count | UnsetType = UNSET
 
 
 class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
@@ -197,6 +200,11 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
             return self.imported
         assert self.training is not None, self
         return self.training
+
+    @property
+    def is_seed(self) -> bool:
+        """Whether it was imported or transferred, other than to continue its own training."""
+        return self.imported is not UNSET and self.imported.earlier_games is UNSET
 
     @property
     def has_rated_match(self) -> bool:

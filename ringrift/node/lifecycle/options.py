@@ -22,7 +22,7 @@ class Options:
 
     Attributes:
         end_with_stdin: Stop when stdin closes, which means that the sentinel has exited.
-        embedded: Run inside another command, without opening a port or socket.
+        embedded: Run inside another command, without ports, backups, alerts or restarts.
         profile: The name or path of the profile, or None if the settings were built in code.
         previous_exit: The sentinel's description of the previous exit; empty on a first start.
     """

@@ -91,7 +91,7 @@ class ExportService(Service):
         return json_response(list_shards(self._require_state(), selection))
 
     async def download(self, request: Request) -> ASGIApp:
-        """Download a model, shard or evidence file, which is fetched first if necessary."""
+        """Download a model, its optimizer state, a shard or evidence, fetching it if necessary."""
         await self.prepare_file(parse_blob_hash(request))
         return self._server
 
@@ -103,7 +103,8 @@ class ExportService(Service):
         """
         state = self._require_state()
         tables = (state.models.rows, state.shards.rows, state.models.evidence_files)
-        if not any(sha256 in table for table in tables):
+        is_state = state.models.find_by_optimizer_state(sha256) is not None
+        if not is_state and not any(sha256 in table for table in tables):
             message = f"File {sha256[:12]} is not one of this cluster's current models or shards"
             raise RequestError(404, message, UNKNOWN_FILE)
         is_local = await self._node.blocking(partial(self._node.blobs.has, sha256))

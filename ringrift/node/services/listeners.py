@@ -15,6 +15,7 @@ from ringrift.node.net.server import Bind, bind_unix, bind_when_available, build
 from ringrift.node.runtime.loops import Body, Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.settings.listen import list_listen_addresses
+from ringrift.settings.location.paths import MAX_SOCKET_PATH
 
 
 class ListenerService(Service):
@@ -38,15 +39,17 @@ class ListenerService(Service):
             return bind_unix(node.paths.socket)
 
         loops: list[Loop] = []
-        if http.probe_port:
+        if http.probe_port and not node.options.embedded:
             listen = partial(
                 bind_when_available, http.probe_listen, http.probe_port + offset, node.clock
             )
             loops.append(Loop("probes", "probe port", serve(build_probe_app, listen)))
         names = [("http", "HTTP port"), ("http-exposed", "exposed HTTP port")]
-        for name, host in zip(names, list_listen_addresses(http.listen), strict=False):
+        hosts = () if node.options.embedded else list_listen_addresses(http.listen)
+        for name, host in zip(names, hosts, strict=False):
             listen = partial(bind_when_available, host, http.port + offset, node.clock)
             loops.append(Loop(*name, serve(partial(ReadOnlyApp, http=http), listen)))
-        super().__init__(
-            [*loops, Loop("operators", "Unix socket", serve(build_socket_app, bind_socket))]
-        )
+        # Only an embedded node starts in a directory whose path is too long for a socket.
+        if len(bytes(node.paths.socket)) <= MAX_SOCKET_PATH:
+            loops.append(Loop("operators", "Unix socket", serve(build_socket_app, bind_socket)))
+        super().__init__(loops)

@@ -52,6 +52,8 @@ class WorkService(Service):
         # macOS cannot fork a process that has loaded PyTorch.
         is_forked = sys.platform == "linux" and not settings.command
         fork_server = ForkServerLauncher(node.paths.work)
+        if node.options.embedded and settings.kinds:
+            fork_server.start_requested.set()  # A run's CPU budget begins with its first game.
 
         def on_job_exit() -> None:
             fork_server.start_requested.set()

@@ -27,6 +27,7 @@ from ringrift.train.base.header import (
 )
 from ringrift.wire.decoding import convert
 from ringrift.wire.endorsements import Endorsement
+from ringrift.wire.job import Recipe
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import RatingView
 
@@ -113,12 +114,14 @@ class ModelFile:
     parent: str | None
     export: ExportMetadata | None
     training: tuple[TrainingStage, ...] = ()
+    recipe: Recipe | None = None
 
 
 class _WeightsMetadata(msgspec.Struct, frozen=True):
     config: str
     parent: str | None = None
     training: tuple[TrainingStage, ...] = ()
+    recipe: Recipe | None = None
 
 
 def stream_export(chunks: Iterable[bytes], metadata: ExportMetadata) -> Iterator[bytes]:
@@ -163,7 +166,15 @@ def inspect_model_file(path: Path) -> ModelFile:
             f"on purpose, remove its {EXPORT_KEY} metadata"
         )
     sha256 = digest.hexdigest()
-    return ModelFile(path.resolve(), sha256, config.name, weights.parent, export, weights.training)
+    return ModelFile(
+        path.resolve(),
+        sha256,
+        config.name,
+        weights.parent,
+        export,
+        weights.training,
+        weights.recipe,
+    )
 
 
 def restore_original(path: Path, directory: Path) -> Path:

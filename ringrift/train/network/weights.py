@@ -31,6 +31,7 @@ from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.network import Architecture, Network, architecture_for
 from ringrift.train.network.network import create_blank_network
 from ringrift.wire.decoding import convert, json_decoder
+from ringrift.wire.job import Recipe
 
 # Increment this whenever the meaning of the input planes or policy indices changes.
 ENCODING_VERSION = 2
@@ -57,6 +58,8 @@ class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
         run_id: ID of the training run that produced the model.
         budget: Description of the search budget behind the training data, or None if untrained.
         encoding: Version of the input and policy encoding.
+        recipe: The `settings`, `learning_rate`, `games` and `version` with which a node trained the
+            model, or None if no node did or its release did not record them.
     """
 
     config: str
@@ -65,6 +68,7 @@ class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
     run_id: str
     budget: str | None = None
     encoding: int = ENCODING_VERSION
+    recipe: Recipe | None = None
 
 
 @convert_arguments
@@ -88,6 +92,8 @@ def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifa
         del facts["architecture"]["outlook"]  # older nodes reject unknown fields
     if info.architecture.lookahead_version == 1:
         del facts["architecture"]["lookahead_version"]
+    if info.recipe is None:
+        del facts["recipe"]  # so that saving an older model again keeps its hash
     metadata = {_METADATA_KEY: msgspec.json.encode(facts, order="sorted").decode()}
     return write_artifact(directory, "safetensors", lambda out: out.write(save(tensors, metadata)))
 

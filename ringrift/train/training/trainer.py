@@ -298,6 +298,7 @@ def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact,
         parent=None if parent is None else parent.sha256,
         run_id=job.run_id,
         budget=budget,
+        recipe=job.recipe,
     )
     out = Path(job.out_dir)
     candidate = save_weights(out, learner.average, info)

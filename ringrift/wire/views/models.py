@@ -203,6 +203,7 @@ class TrainingView(View, frozen=True):
         architecture: The network architecture.
         holdout_target_entropy: The entropy of the policy targets in validation, which is the
             lowest possible validation policy loss.
+        state: The hash of the optimizer state, which nodes keep only for recent models.
     """
 
     rows: int
@@ -216,6 +217,7 @@ class TrainingView(View, frozen=True):
     seconds: float
     architecture: str | None = None
     holdout_target_entropy: float | None = None
+    state: str | None = None
 
 
 class SeedView(View, frozen=True):

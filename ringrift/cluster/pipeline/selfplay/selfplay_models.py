@@ -97,7 +97,7 @@ def _find_newest_eligible(
 
 def _succeeds_import(state: ClusterState, model: Model, reference: Model) -> bool:
     return (
-        reference.imported is not UNSET
+        reference.is_seed
         and model.generation > reference.generation
         and find_track(state, model) == find_track(state, reference)
     )

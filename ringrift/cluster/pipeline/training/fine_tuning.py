@@ -46,7 +46,7 @@ def find_seed(state: ClusterState, parent: Model | None) -> Model | None:
     games = state.shards.totals_for(parent.config).games
     for model in state.models.iter_lineage(parent):
         if model.training is None:
-            return model
+            return model if model.is_seed else None
         if games - model.games_seen >= FINE_TUNING_GAMES:
             break
     return None

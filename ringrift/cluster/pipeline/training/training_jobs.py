@@ -11,6 +11,7 @@ from ringrift.cluster.pipeline.cluster.devices import (
     build_training_requirements,
     is_gpu_only,
 )
+from ringrift.cluster.pipeline.cluster.earlier_games import count_continued_games
 from ringrift.cluster.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.cluster.pipeline.cluster.scaling import (
     count_lineage_samples,
@@ -204,6 +205,8 @@ def _compute_threshold(state: ClusterState, config: str, settings: PipelineSetti
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
     counted, factor = count_selfplay_samples(state, config, settings)
+    if count_continued_games(state, config):
+        counted = count_lineage_samples(state, config, settings)
     threshold = training_threshold(
         counted,
         share=settings.fit_rows_share,

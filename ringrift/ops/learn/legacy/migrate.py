@@ -18,20 +18,19 @@ from ringrift.cluster.state.models import Check, ConfigRow, Model, Verdict
 from ringrift.cluster.state.shards import Shard, ShardFacts
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import EvaluationOutcome, TrainingOutcome
-from ringrift.learn.events import (
-    Event,
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
+from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
+from ringrift.node.worker.kinds.selfplay import UNTRAINED
+from ringrift.node.worker.workspace import CACHE_DIRECTORY
+from ringrift.ops.learn.legacy.events import (
     PromotionDecided,
     Settings,
     ShardAdded,
     ShardLost,
     TrainingFinished,
 )
-from ringrift.learn.progress import Pairing, Progress, is_model
-from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
-from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
-from ringrift.node.worker.kinds.selfplay import UNTRAINED
-from ringrift.node.worker.workspace import CACHE_DIRECTORY
+from ringrift.ops.learn.legacy.progress import Pairing, Progress, is_model
 from ringrift.settings.directory import Identity, NodePaths, lock_data_directory, read_identity
 
 UNKNOWN_DATASET = "0" * 64
@@ -41,11 +40,10 @@ UNKNOWN_DATASET = "0" * 64
 def migrate_legacy_run(
     directory: Path,
     progress: Progress,
-    record_event: Callable[[Event], object],
     now_ms: int,
     hex_digits: Callable[[int], str],
 ) -> None:
-    """Migrate `directory` if it holds a legacy run, reporting lost shards to `record_event`.
+    """Migrate `directory` unless it has a node. Lost shards are removed from `progress`.
 
     Raises:
         PathError, DiskFullError: The migration failed and was not committed.
@@ -53,7 +51,7 @@ def migrate_legacy_run(
     paths = NodePaths(directory)
     with lock_data_directory(paths):
         if read_identity(paths) is None and (progress.shards or progress.candidates):
-            _import_files(paths, progress, record_event)
+            _import_files(paths, progress)
             identity = Identity(f"learn-{hex_digits(6)}", hex_digits(32), 0)
             began_ms = now_ms - int(1000 * progress.at_s)
             state = build_cluster_state(
@@ -67,16 +65,14 @@ def migrate_legacy_run(
             _remove_legacy_files(paths, progress)
 
 
-def _import_files(
-    paths: NodePaths, progress: Progress, record_event: Callable[[Event], object]
-) -> None:
+def _import_files(paths: NodePaths, progress: Progress) -> None:
     """Add shards and models to the blob store, and move carry files to the node's cache."""
     blobs, models = BlobStore(paths.blobs), paths.data / "models"
     for shard in list(progress.shards.values()):
         try:
             blobs.add(paths.data / f"shards/{shard.sha256}.shard", shard.sha256, shard.bytes)
         except BlobError:
-            record_event(ShardLost(shard.sha256, progress.at_s))
+            progress.apply(ShardLost(shard.sha256, progress.at_s))
     for candidate in progress.candidates:
         state = candidate.trained.state_sha256
         for name, sha256 in (("safetensors", candidate.sha256), ("state", state)):

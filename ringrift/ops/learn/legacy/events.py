@@ -1,4 +1,4 @@
-"""Journal events of a learning run. Their tags and fields are a frozen file format.
+"""The events in a journal. Their tags and fields are a frozen file format.
 
 `at_s` is the run's elapsed time in seconds, summed over restarts and independent of the number of
 cores. In field names, "rows" are training samples.
@@ -15,7 +15,7 @@ Stage = Kind
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Run settings, fixed when the run is created. learning.md explains the defaults.
+    """Run settings, fixed when the run is created.
 
     `heads`, `random_openings` and `opening_turns` are part of the format but have no effect.
 

@@ -4,13 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.learn.events import (
-    PromotionDecided,
-    ShardAdded,
-    ShardLost,
-    TrainingFailed,
-    TrainingStarted,
-)
+from ringrift.ops.learn.legacy.events import PromotionDecided, ShardAdded, ShardLost
 from tests.support.learn import (
     cpu_time_used,
     make_progress,
@@ -21,40 +15,16 @@ from tests.support.learn import (
 )
 
 
-def test_samples_are_new_until_trained_on() -> None:
-    run = make_progress(shard_added(0), shard_added(1), training_finished(1, seen_rows=500))
-    assert (run.games, run.full_rows, run.new_rows) == (64, 1000, 500)
-
-
-def test_lost_shard_is_subtracted_from_sample_counts() -> None:
+def test_lost_shard_is_subtracted_from_the_trained_samples() -> None:
     events = [shard_added(n) for n in range(4)]
     run = make_progress(*events, training_finished(1, seen_rows=1250))
     run.apply(ShardLost(events[0].sha256, 0.0))
-    assert (run.full_rows, run.seen_rows, run.lost_games) == (1500, 750, 32)
+    assert (len(run.shards), run.seen_rows) == (3, 750)
     run.apply(ShardLost(events[2].sha256, 0.0))  # half of its samples were trained on
-    assert (run.full_rows, run.seen_rows, run.new_rows) == (1000, 500, 500)
+    assert (len(run.shards), run.seen_rows) == (2, 500)
     run.apply(ShardLost(events[3].sha256, 0.0))
     run.apply(ShardLost(events[3].sha256, 0.0))
-    assert (run.full_rows, run.new_rows, run.games, run.lost_games) == (500, 0, 32, 96)
-
-
-def test_lost_shards_shrink_or_cancel_pending_training() -> None:
-    events = [shard_added(n) for n in range(3)]
-    run = make_progress(
-        *events, training_finished(1, seen_rows=500), TrainingStarted(1500, 0.0), shard_added(3)
-    )
-    run.apply(ShardLost(events[0].sha256, 0.0))
-    assert (run.seen_rows, run.training_rows) == (0, 1000)
-    run.apply(ShardLost(events[1].sha256, 0.0))
-    assert run.training_rows == 500
-    run.apply(ShardLost(events[2].sha256, 0.0))
-    assert run.training_rows is None
-    run.apply(TrainingStarted(500, 0.0))
-    run.apply(training_finished(2, seen_rows=500))
-    assert run.training_rows is None
-    run.apply(TrainingStarted(500, 0.0))
-    run.apply(TrainingFailed("the loss is nan", 0.0))
-    assert run.training_rows is None
+    assert (len(run.shards), run.seen_rows) == (1, 500)
 
 
 @pytest.mark.extended
@@ -65,13 +35,10 @@ def test_overlapping_shards_are_not_counted_twice(cuts: list[tuple[int, int, int
     for n, (number, first, games) in enumerate(cuts):
         shard = ShardAdded(sha(n), 1, f"{number:032x}", first, games, 0, games, 0, None, 0.0)
         numbers = {(number, first + i) for i in range(games)}
-        duplicates = run.duplicate_shards
         run.apply(shard)
-        if counted & numbers:
-            assert run.duplicate_shards == duplicates + 1
-        else:
+        if not counted & numbers:
             counted |= numbers
-    assert run.games == len(counted) == run.full_rows
+    assert sum(shard.games for shard in run.shards.values()) == len(counted)
 
 
 def test_match_parts_are_merged_without_duplicates() -> None:
@@ -103,5 +70,5 @@ def test_elapsed_and_cpu_time_accumulate() -> None:
         cpu_time_used("selfplay", 4, 9.0),
         cpu_time_used("training", 1),
     )
-    assert run.core_s == {"selfplay": 14, "training": 1}
+    assert run.core_s == 15
     assert run.at_s == 9.0
