@@ -98,9 +98,16 @@ COMMAND_GROUPS: Final = {
         ),
     ),
     "Experiment and test": (
+        Command(
+            "experiment",
+            "experiment:experiment",
+            "Test whether a change of settings trains a stronger model.",
+        ),
         Command("learn", "learn:learn", "Train one game configuration on this machine."),
         Command("selfplay", "selfplay:selfplay", "Generate self-play games without a node."),
-        Command("match", "match:match", "Evaluate a model against baselines or other models."),
+        Command(
+            "match", "match:match", "Evaluate a model against baselines, models or a move server."
+        ),
         Command("results", "results:app", "Summarize or verify saved match results."),
         Command("engine", "engine:app", "Verify or benchmark the game engine, or show a position."),
         Command("sim", "sim:sim", "Simulate clusters with injected faults and check invariants."),

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 DESCRIPTION: Final = (
     "AlphaZero-style training for the RingRift board game. Get started with `ringrift up`."
 )
-PYTORCH_COMMANDS: Final = ("import", "learn", "match", "play", "selfplay", "serve")
+PYTORCH_COMMANDS: Final = ("experiment", "import", "learn", "match", "play", "selfplay", "serve")
 """Commands that may load PyTorch, whose MKL library aborts without a working directory."""
 CONFIDENTIAL_COMMANDS: Final = ("games", "learn", "logs", "node", "selfplay", "token", "up")
 """Commands that print tokens, logs or games. A shell creates their output files for all to read."""
