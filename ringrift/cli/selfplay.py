@@ -165,7 +165,7 @@ class ProgressDisplay:
             run_id=self._job.run_id,
             seed=seed,
             source="untrained" if self._job.weights is None else self._job.weights.sha256,
-            opponent=self._job.opponent,
+            opponent=self._job.opponent_name,
             games=done.games,
             decisions=done.decisions,
             full_rows=self._full_rows,

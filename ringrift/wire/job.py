@@ -12,6 +12,7 @@ import msgspec
 
 from ringrift.wire.check import Stage, StageResult
 
+SHA256_LENGTH = 64
 Sha256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 RunId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 ENDLESS_GAMES = 10_000_000
@@ -110,7 +111,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         opening_turns: The maximum number of random opening turns per seat.
         sampled_turns: The number of initial turns per seat that sample the improved policy.
         temperature: The sampling temperature for those turns. 0 selects the best move.
-        opponent: An optional baseline, such as `heuristic-1`, that plays one seat.
+        opponent: An optional model, or a baseline such as `heuristic-1`, that plays one seat.
         opponent_share: The fraction of games that include `opponent`.
         teacher: A baseline that plays every seat instead. Its moves become the policy targets.
         seed: Replaces `run_id` as the random seed.
@@ -142,7 +143,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     opening_turns: Turns = 3
     sampled_turns: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 2
     temperature: Temperature = 1.0
-    opponent: Annotated[str, msgspec.Meta(max_length=64)] | None = None
+    opponent: Weights | Annotated[str, msgspec.Meta(max_length=64)] | None = None
     opponent_share: Share = 0.0
     teacher: Teacher | None = None
     seed: RunId | msgspec.UnsetType = msgspec.UNSET
@@ -153,6 +154,11 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     reloadable: bool = False
     greedy: bool = False
     rule: SearchRule = "halving"
+
+    @property
+    def opponent_name(self) -> str | None:
+        """The opponent as game records name it, which is a baseline or a model's hash."""
+        return self.opponent.sha256 if isinstance(self.opponent, Weights) else self.opponent
 
 
 class Recipe(msgspec.Struct, frozen=True):

@@ -26,8 +26,8 @@ from ringrift.cluster.state.work import (
     training_track,
 )
 from ringrift.wire.events import TrainingRolledBack
+from ringrift.wire.job import SHA256_LENGTH
 
-SHA256_LENGTH = 64
 MAX_CHECKPOINT_AUTHORS = 32
 """Bounds the size of an item that passes through many short-lived workers."""
 

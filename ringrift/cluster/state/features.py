@@ -99,6 +99,7 @@ class Features:
     # Format 19.
     served_tests = Feature(f.SERVED_TESTS)
     deep_selfplay = Feature(f.DEEP_SELFPLAY)
+    model_opponents = Feature(f.MODEL_OPPONENTS)
 
     is_newest = Feature(f.NEWEST)
 

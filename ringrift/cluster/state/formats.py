@@ -208,6 +208,9 @@ REJECTED_COPIES = 19
 DEEP_SELFPLAY = 19
 """A self-play item names its search rule."""
 
+MODEL_OPPONENTS = 19
+"""Workers accept a model as the opponent in a self-play item."""
+
 SERVED_HISTORY = 19
 """The CPU title remembers every former holder that still has a row."""
 

@@ -17,6 +17,7 @@ from ringrift.cluster.state.formats import LARGE_QUEUES, REPLICA_TRACKING, Actor
 from ringrift.cluster.state.messages import Text
 from ringrift.stats.scores import build_histogram
 from ringrift.wire.job import (
+    SHA256_LENGTH,
     ConfigName,
     EvaluationDone,
     Positive,
@@ -146,6 +147,12 @@ class SelfplayWork(
     @property
     def rule(self) -> SearchRule:
         return (self.options and self.options.rule) or "halving"
+
+    @property
+    def opponent_model(self) -> str | None:
+        """The opponent's hash, if the opponent is a model."""
+        opponent = self.options.opponent if self.options else None
+        return opponent if opponent is not None and len(opponent) == SHA256_LENGTH else None
 
     @property
     def active_teacher(self) -> Teacher | None:

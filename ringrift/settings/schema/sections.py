@@ -23,7 +23,7 @@ Count = Annotated[int, Meta(ge=1, le=10_000_000)]
 MAX_SIMULATIONS = 4096
 Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
 MAX_TEMPERATURE = 10.0
-Opponent = Literal["", "random-1", "heuristic-1", "heuristic-2", "heuristic-3"]
+Opponent = Literal["", "random-1", "heuristic-1", "heuristic-2", "heuristic-3", "champions"]
 WeightingName = Literal[
     "uniform",
     "late_game",
@@ -303,7 +303,10 @@ class PipelineSettings(Section, frozen=True):
     ] = 1.0
     opponent: Annotated[
         Opponent,
-        Meta(description="baseline that plays one seat in some self-play games; empty means none"),
+        Meta(
+            description="baseline that plays one seat in some self-play games, or champions for a "
+            "mix of the last eight former champions; empty means none"
+        ),
     ] = ""
     opponent_share: Annotated[
         Share, Meta(description="fraction of self-play games that include the opponent")

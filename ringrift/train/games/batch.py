@@ -58,10 +58,11 @@ from ringrift.train.games.focus import (
     NO_FOCUS,
     FocusSettings,
 )
-from ringrift.train.games.player import Player, Position, baseline
+from ringrift.train.games.player import Player, Position, SearchPlayer, baseline
 from ringrift.train.games.selfplay_openings import play_random_opening
 from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.wire.decoding import msgpack_decoder
+from ringrift.wire.job import SHA256_LENGTH
 
 VERSION: Final = 1
 _PLAYER_COUNT_INDEX: Final = -2  # index of the player count in a name such as "hex8_2p"
@@ -75,10 +76,14 @@ class CarryError(ValueError):
 
 
 class Opponent(msgspec.Struct, frozen=True, array_like=True):
-    """A versioned baseline that plays one seat of a game."""
+    """A versioned baseline, or a model named by its hash, that plays one seat of a game."""
 
     seat: int
     name: str
+
+    @property
+    def is_model(self) -> bool:
+        return len(self.name) == SHA256_LENGTH
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -187,7 +192,8 @@ class ExplorationSettings:
         sampled_turns: Number of initial turns per player in which moves are sampled from the
             improved policy, restricted to visited choices.
         temperature: Sampling temperature. At 0, the search's best choice is played.
-        opponent: Baseline that plays one seat in some games. Its moves produce no samples.
+        opponent: Baseline, or the hash of a model, that plays one seat in some games. Its moves
+            produce no samples.
         opponent_share: Fraction of games that include `opponent`.
         greedy: After the sampled turns, root noise affects only which choices are searched, so
             that game outcomes reflect the model's best play.
@@ -251,8 +257,12 @@ class GameBatch:
         slots: int,
         threads: int = 1,
         focus: FocusSettings = NO_FOCUS,
+        opponent_model: SearchEvaluator | None = None,
     ) -> None:
-        """Set up a search with `threads` threads. Raise ValueError for an unknown opponent."""
+        """Set up a search with `threads` threads. Raise ValueError for an unknown opponent.
+
+        `opponent_model` is required if the opponent is a model. It searches with the full budget.
+        """
         self._tables = tables
         self._budgets = budgets
         self._exploration = variety
@@ -264,9 +274,13 @@ class GameBatch:
         self._opened = 0
         self._finished = 0
         self._referee = Referee(tables)
-        self._baselines: dict[str, Player] = {}
+        self._opponents: dict[str, Player] = {}
         if variety.opponent is not None:
-            self._baselines[variety.opponent] = baseline(variety.opponent, tables)
+            self._opponents[variety.opponent] = (
+                baseline(variety.opponent, tables)
+                if opponent_model is None
+                else SearchPlayer(tables, opponent_model, budgets.full, slots=1)
+            )
         self._carried: deque[_Game] = deque()
         self._create_search = partial(
             Search,
@@ -449,10 +463,10 @@ class GameBatch:
         return decision.winner
 
     def _play_opponent_moves(self, game: _Game, choices: Moves) -> bool:
-        """Play the baseline opponent's moves, if any. Return whether the game continues."""
+        """Play the opponent's moves, if any. Return whether the game continues."""
         if game.opponent is None:
             return len(choices) > 0
-        player = self._baselines[game.opponent.name]
+        player = self._opponents[game.opponent.name]
         while len(choices) > 0 and game.state[SEAT] == game.opponent.seat:
             legal = self._referee.legal_moves(game.state)
             [move] = player.choose([Position(game.state, legal, game.rng)])
@@ -493,10 +507,12 @@ class GameBatch:
 
     def _restore_game(self, replayer: Replayer, carried: UnfinishedGame) -> _Game:
         opponent = carried.opponent
+        if opponent is not None and opponent.is_model and opponent.name not in self._opponents:
+            opponent = None  # Only the earlier job had that model, so self-play takes its seat.
         try:
             state, moves = replayer.position(carried.moves)
-            if opponent is not None and opponent.name not in self._baselines:
-                self._baselines[opponent.name] = baseline(opponent.name, self._tables)
+            if opponent is not None and opponent.name not in self._opponents:
+                self._opponents[opponent.name] = baseline(opponent.name, self._tables)
         except ValueError as error:
             raise CarryError(f"game {carried.opened}: {error}") from error
         choices, forced = self._referee.apply_forced_moves(state)

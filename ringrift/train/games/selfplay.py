@@ -32,8 +32,9 @@ from ringrift.train.games.cost_meter import CostMeter
 from ringrift.train.games.focus import FocusSettings
 from ringrift.train.games.sampler import GameSampler
 from ringrift.train.games.warm_start import WarmStartGames
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.serving.client import ServerLostError
-from ringrift.train.network.weights import WeightsError
+from ringrift.train.network.weights import WeightsError, load_weights
 from ringrift.train.search.search import Budget, SearchEvaluator
 from ringrift.wire.job import (
     ENDLESS_GAMES,
@@ -135,6 +136,7 @@ def run_selfplay(
         slots=job.parallel_games,
         threads=job.threads,
         focus=FocusSettings(job.balanced_openings, job.branch_share, job.shorten_decided),
+        opponent_model=_load_opponent(job),
     )
     for carried in () if job.carry is None else (job.carry, *job.adopt):
         # Once all slots are full, leave the remaining carry files for other jobs.
@@ -260,18 +262,28 @@ def _model_name(job: SelfplayJob) -> str:
     return _UNTRAINED if job.weights is None else job.weights.sha256
 
 
+def _load_opponent(job: SelfplayJob) -> SearchEvaluator | None:
+    """Load a model opponent. It runs on the CPU, because it searches one position at a time."""
+    if not isinstance(job.opponent, Weights):
+        return None
+    _, network = load_weights(
+        Path(job.opponent.path), Config.parse(job.config), job.opponent.sha256
+    )
+    return Evaluator(network, "auto", "cpu")
+
+
 def _exploration_settings(job: SelfplayJob) -> ExplorationSettings:
     if (job.opponent is None) != (job.opponent_share == 0):
         raise ValueError(
-            f"opponent and a positive opponent_share must be set together, got {job.opponent!r} "
-            f"and {job.opponent_share:g}."
+            f"opponent and a positive opponent_share must be set together, got "
+            f"{job.opponent_name!r} and {job.opponent_share:g}."
         )
     return ExplorationSettings(
         random_openings=job.random_openings,
         opening_turns=job.opening_turns,
         sampled_turns=job.sampled_turns,
         temperature=job.temperature,
-        opponent=job.opponent,
+        opponent=job.opponent_name,
         opponent_share=job.opponent_share,
         greedy=job.greedy,
     )

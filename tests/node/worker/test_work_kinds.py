@@ -398,3 +398,13 @@ def test_small_boards_start_with_the_cheaper_lookahead_features(config, samples,
     context = MagicMock(config=config, features=Features(NEWEST))
     job = TrainingHandler().build_job(MagicMock(rows_seen=samples), context)
     assert job.lookahead_version == version
+
+
+def test_selfplay_fetches_a_model_opponent_and_can_play_without_it():
+    handler = SelfplayHandler()
+    plain = SelfplayWork(4, 2, 2, 8, 4, 4, 2, 1.0)
+    work = plain.with_options(SelfplayOptions(opponent=MODEL, opponent_share=0.5))
+    assert MODEL in list_input_files(item(work)) and MODEL in handler.list_optional_inputs(work)
+    assert build_job(item(work)).opponent.sha256 == MODEL
+    alone = build_job(item(handler.drop_inputs(work, {MODEL: OSError()})))
+    assert (alone.opponent, alone.opponent_share) == (None, 0)

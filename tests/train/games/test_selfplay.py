@@ -4,6 +4,7 @@ import errno
 import logging
 import os
 from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift import builtin
 from ringrift.engine.config import Config
 from ringrift.engine.state import REASON_NAMES, tables_for
 from ringrift.train.base.context import JobContext
@@ -229,6 +231,20 @@ def test_resumed_game_keeps_its_opponent(tmp_path: Path):
         game.moves for game in whole
     }
     assert all("heuristic-1" in game.models for game in read_games(lines))
+
+
+def test_model_opponent_takes_one_seat_until_its_job_ends(tmp_path: Path):
+    model = builtin.get_model_path("hex8_2p")
+    opponent = Weights(sha256(model.read_bytes()).hexdigest(), str(model))
+    carry = str(tmp_path / "unfinished")
+    two = {"games": 2, "parallel_games": 2}
+    job = make_job(tmp_path, carry=carry, opponent=opponent, opponent_share=1.0, **two)
+    for game in read_games(run_selfplay_job(job)[1]):
+        assert opponent.sha256 in game.models
+        assert {game.models[row.model] for row in game.rows} == {"untrained"}
+    run_selfplay_job(job, steps=30)
+    _, lines = run_selfplay_job(make_job(tmp_path / "new", carry=carry, run_id=run_id(1), **two))
+    assert any(opponent.sha256 in game.models for game in read_games(lines))
 
 
 def test_carry_file_is_deleted_before_play(tmp_path: Path):

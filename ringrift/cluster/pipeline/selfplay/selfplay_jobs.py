@@ -12,6 +12,7 @@ from ringrift.cluster.pipeline.models.initial_models import list_configs_awaitin
 from ringrift.cluster.pipeline.selfplay.allocation import Shares
 from ringrift.cluster.pipeline.selfplay.containment import compute_queue_allowances
 from ringrift.cluster.pipeline.selfplay.fair_share import FairShareScheduler
+from ringrift.cluster.pipeline.selfplay.opponents import FORMER_CHAMPIONS, add_former_champion
 from ringrift.cluster.pipeline.shared import scale_search_budget
 from ringrift.cluster.pipeline.training.training_jobs import needs_warm_start
 from ringrift.cluster.state.commands import AddWork, Command, SetConfigMode
@@ -102,6 +103,9 @@ class SelfplayScheduler:
             if config in allowances:
                 allowances[config] -= 1
             payload = replace(payloads[config], games=games)
+            if settings.opponent == FORMER_CHAMPIONS:
+                seed = state.index + len(commands)
+                payload = add_former_champion(state, config, payload, settings.opponent_share, seed)
             commands.append(replace(largest[config], payload=payload))
         return commands
 
@@ -154,7 +158,7 @@ def _count_missing_items(state: ClusterState, configs: AbstractSet[str], wanted:
 def _build_options(settings: PipelineSettings, boost: float = 1.0) -> SelfplayOptions:
     temperature = min(MAX_TEMPERATURE, boost * settings.temperature)
     # A profile and a cluster setting can each supply one half of the pair, and jobs need both.
-    if settings.opponent and settings.opponent_share:
+    if settings.opponent not in ("", FORMER_CHAMPIONS) and settings.opponent_share:
         return SelfplayOptions(temperature, settings.opponent, settings.opponent_share)
     return SelfplayOptions(temperature)
 

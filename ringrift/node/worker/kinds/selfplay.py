@@ -1,10 +1,13 @@
 """Self-play: generate games and register them shard by shard while the job runs."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from ringrift.cluster.state.shards import ShardFacts
 from ringrift.cluster.state.work import SelfplayOptions, SelfplayOutcome, SelfplayWork
+from ringrift.node.data.blobs import BlobError
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire import game_files
@@ -24,10 +27,19 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
     unique_run_id = True  # Game IDs include the run ID and must never repeat.
 
     def list_inputs(self, work: SelfplayWork) -> Sequence[str | None]:
-        return [work.weights]
+        return [work.weights, work.opponent_model]
+
+    def list_optional_inputs(self, work: SelfplayWork) -> Collection[str | None]:
+        return [work.opponent_model]
+
+    def drop_inputs(self, work: SelfplayWork, failures: Mapping[str, BlobError]) -> SelfplayWork:
+        if not work.options or work.opponent_model not in failures:
+            return work
+        return work.with_options(replace(work.options, opponent=None, opponent_share=0.0))
 
     def build_job(self, work: SelfplayWork, context: BuildContext) -> SelfplayJob:
         options = work.options or SelfplayOptions()
+        opponent = work.opponent_model and context.resolve(work.opponent_model)
         return SelfplayJob(
             config=context.config,
             run_id=context.run_id,
@@ -50,7 +62,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             greedy=True,
             rule=work.rule,
             temperature=options.temperature,
-            opponent=options.opponent,
+            opponent=opponent or options.opponent,
             opponent_share=options.opponent_share,
             carry=str(context.cache_dir / f"{context.run_id}.carry"),
             adopt=tuple(map(str, sorted(context.cache_dir.glob("*.carry")))),
