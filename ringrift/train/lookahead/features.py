@@ -55,13 +55,14 @@ from ringrift.engine.state import (
     Tables,
     tables_for,
 )
-from ringrift.train.lookahead import turns
+from ringrift.train.lookahead import scoring, turns
+from ringrift.train.lookahead.scoring import merge_max
 from ringrift.train.lookahead.stack_search import (
     explore_new_stacks,
     explore_stack,
     prepare_new_stacks,
 )
-from ringrift.train.lookahead.turns import GAINS, HELD, START, Turn, merge_max
+from ringrift.train.lookahead.turns import GAINS, HELD, START, Turn
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
 KINDS = 4
@@ -200,7 +201,7 @@ def write_placement_wins(
         for i in range(len(squares)):
             gains = look.gains[kind, squares[i]]
             wins[kind, first + i] = gains[turns.WINS]
-            turns.clear_gains(gains)
+            scoring.clear_gains(gains)
 
 
 @kernel
@@ -218,7 +219,7 @@ def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats)
             if gains[turns.POSSIBLE]:
                 merge_max(gains, look.best)
                 _write_gains(gains, current_lead, out[cell], kind * GAINS)
-                turns.clear_gains(gains)
+                scoring.clear_gains(gains)
     if own | other:
         for cell in range(len(out)):
             out[cell, CUT_OFF] = contains(own, turn.squares[cell])
@@ -352,8 +353,8 @@ def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool)
     """Compute the gains of every choice, including skipping. Return whether it stopped at a win."""
     t, turn, gains = look.tables, look.turn, look.gains
     start, phases = turn.steps[START], planes[SEAT_PLANES * t.players :, t.grid[0]]
-    turns.clear_gains(look.best)
-    turns.clear_gains(look.declined)
+    scoring.clear_gains(look.best)
+    scoring.clear_gains(look.declined)
     can_place = phases[RING_PLACEMENT] > 0
     can_move = can_place or phases[MOVEMENT] > 0
     held = turn.boards[START, HELD]
@@ -366,7 +367,7 @@ def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool)
             start[turns.ELIMINATED] = turns.largest_cap(turn, START, held)
         start[turns.OWED] = start[turns.ELIMINATED]
         clear(turn.claims)
-        turns.score_turn_end(turn, START)
+        scoring.score_turn_end(turn, START)
         merge_max(turn.end, look.declined)
         if phases[CAPTURE] == 0:
             for cell in turn.squares:
@@ -396,7 +397,7 @@ def _explore_forced_eliminations(turn: Turn, gains: Integers) -> None:
     while stacks:
         cell, stacks = lowest_square(stacks), remove_lowest(stacks)
         cap = turns.largest_cap(turn, START, single_like(stacks, cell))
-        turns.record_elimination(turn, gains[LEAVE, cell], cap)
+        scoring.record_elimination(turn, gains[LEAVE, cell], cap)
 
 
 @kernel
@@ -458,7 +459,7 @@ def _explore_pruned_stacks(
     turn, gains = look.turn, look.gains
     for cell in turn.squares:
         if turn.weakest[cell] <= placed and not contains(taken, cell):
-            turns.clear_gains(turn.onward[cell])
+            scoring.clear_gains(turn.onward[cell])
             explore_stack(turn, cell, placed, turns.NO, turns.NO, turn.onward[cell], gains[LAND])
     for cell in squares:
         if turn.heights[cell] == 0 and not contains(taken, cell):
@@ -498,7 +499,7 @@ def _explore_unpruned_stacks(
             has_win |= trials[index, turns.WINS] > 0
             if index < rated or trials[index, turns.WINS]:
                 merge_max(trials[index], look.gains[min(index, PLACE_TWO), cell])
-            turns.clear_gains(trials[index])
+            scoring.clear_gains(trials[index])
         if stops_at_win and has_win:
             return True
     return False

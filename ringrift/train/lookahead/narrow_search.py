@@ -18,6 +18,7 @@ from ringrift.train.lookahead.rays import (
     cut_rays,
     project_onto_rays,
 )
+from ringrift.train.lookahead.scoring import assess_departure, record_result, score_turn_end
 from ringrift.train.lookahead.turns import (
     CELL,
     ELIMINATED,
@@ -42,14 +43,11 @@ from ringrift.train.lookahead.turns import (
     VARIANTS,
     WALLS,
     Turn,
-    assess_departure,
     count_for_mover,
     find_lines,
     get_cap_height,
     get_stack,
     get_stacks,
-    record_result,
-    score_turn_end,
 )
 
 # One word holds a 16-bit count of steps for each variant. A count starts below `_FULL` by the

@@ -8,6 +8,7 @@ from ringrift.engine.compiler.bitboards import lowest_square, popcount, remove_l
 from ringrift.engine.compiler.jit import int64, kernel, uint64
 from ringrift.train.lookahead.areas import may_cut
 from ringrift.train.lookahead.rays import count_longest_span, cut_rays
+from ringrift.train.lookahead.scoring import record_result
 from ringrift.train.lookahead.turns import (
     CELL,
     HEIGHT,
@@ -20,7 +21,6 @@ from ringrift.train.lookahead.turns import (
     START,
     WALLS,
     Turn,
-    record_result,
 )
 
 _ALWAYS, _NEXT_TO_ORIGIN = range(2)  # the rows of `Turn.sharp`

@@ -11,6 +11,7 @@ from ringrift.engine.compiler.jit import int64, kernel
 from ringrift.engine.compiler.vectors import Integers
 from ringrift.train.lookahead.narrow_search import FIRST_LANDING_ROW, search_variants
 from ringrift.train.lookahead.plain_moves import find_sharp_markers
+from ringrift.train.lookahead.scoring import clear_gains, merge_result
 from ringrift.train.lookahead.turns import (
     CELL,
     HEIGHT,
@@ -23,9 +24,7 @@ from ringrift.train.lookahead.turns import (
     TERRITORY,
     YES,
     Turn,
-    clear_gains,
     count_for_mover,
-    merge_result,
 )
 from ringrift.train.lookahead.wide_search import score_remote_stack, search_stack
 

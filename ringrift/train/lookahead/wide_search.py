@@ -17,6 +17,12 @@ from ringrift.engine.compiler.bitboards import (
 from ringrift.engine.compiler.jit import inline_kernel, int64, kernel, uint64
 from ringrift.engine.compiler.vectors import Integers
 from ringrift.train.lookahead.areas import may_cut, stays_whole
+from ringrift.train.lookahead.scoring import (
+    assess_departure,
+    merge_max,
+    merge_result,
+    score_turn_end,
+)
 from ringrift.train.lookahead.turns import (
     BLOCKED,
     CELL,
@@ -48,15 +54,11 @@ from ringrift.train.lookahead.turns import (
     TERRITORY,
     WALLS,
     Turn,
-    assess_departure,
     count_for_mover,
     find_lines,
     get_cap_height,
     get_stack,
     get_stacks,
-    merge_max,
-    merge_result,
-    score_turn_end,
 )
 
 
