@@ -64,10 +64,19 @@ def create_network(config: Config, preset: str) -> Network:
     return fold_batch_norm(network)
 
 
-def prepare_ours(folded: Network, planes: np.ndarray) -> Callable[[], np.ndarray]:
+def prepare_ours(folded: Network, batches: list[np.ndarray]) -> list[Callable[[], np.ndarray]]:
+    """Return a function for each batch. Like a peer's calls, they share one set of weights."""
+    network = FusedNetwork(folded, quantized=True)
+    shared = network.create_pass(1)
+    return [prepare_batch(network, shared, planes) for planes in batches]
+
+
+def prepare_batch(
+    network: FusedNetwork, shared: tuple, planes: np.ndarray
+) -> Callable[[], np.ndarray]:
     """Return a function that evaluates a batch as the search loop does, and returns its wins."""
-    network, count = FusedNetwork(folded, quantized=True), len(planes)
-    single, lookahead, tile = network.create_pass(1)
+    count = len(planes)
+    single, lookahead, tile = shared
     by_cell, overall = compute_features(lookahead, planes)
     outputs = {
         name: aligned_zeros(count, *getattr(single, name).shape[1:])
@@ -93,7 +102,7 @@ def run_all(calls: list[Callable[[], np.ndarray]]) -> list[np.ndarray]:
 def compare(folded: Network, planes: np.ndarray, batch: int) -> str:
     """Time all of `planes` in batches, after checking each runtime against PyTorch."""
     expected = folded(torch.as_tensor(planes)).wins.softmax(1).numpy()
-    ours = [prepare_ours(folded, each) for each in np.split(planes, len(planes) // batch)]
+    ours = prepare_ours(folded, np.split(planes, len(planes) // batch))
     found = np.concatenate([call()[:, : expected.shape[1]] for call in ours])
     np.testing.assert_allclose(found, expected, atol=MAX_PEER_ERROR)
     inputs = onnx_peer.build_grid_inputs(folded, planes)
