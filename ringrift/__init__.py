@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from ringrift.train.inference.evaluator import Evaluator, load_evaluator
     from ringrift.train.network import Network, initial_network
     from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
+    from ringrift.train.onnx.inputs import encode_game, encode_planes, index_moves
 
 __version__ = "0.6.0"
 
@@ -61,7 +62,10 @@ __all__ = [
     "ShardHeader",
     "WeightsError",
     "WeightsInfo",
+    "encode_game",
+    "encode_planes",
     "fit_ratings",
+    "index_moves",
     "initial_network",
     "load_evaluator",
     "load_model",
@@ -90,6 +94,7 @@ _EXPORTS = {
     "registry.errors": ("ModelError",),
     "train.data.shards": ("GameRecord", "RecordError", "ShardHeader", "read_shard"),
     "train.inference.evaluator": ("Evaluator", "load_evaluator"),
+    "train.onnx.inputs": ("encode_game", "encode_planes", "index_moves"),
     "train.network": ("Network", "initial_network"),
     "train.network.weights": ("WeightsError", "WeightsInfo", "load_weights", "save_weights"),
     "stats.rating": ("Match", "Rating", "fit_ratings"),

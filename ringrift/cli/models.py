@@ -9,6 +9,7 @@ ringrift models show hex8_2p:12
 ringrift models show square8_3p:builtin
 ringrift models transfer square19_2p --from hex8_2p:champion
 ringrift models export champion --config hex8_2p --out champion.safetensors
+ringrift models export builtin model.onnx
 """
 
 from collections import Counter
@@ -113,7 +114,7 @@ def show(
     """Show a model's lineage, rating, matches and verdict. Files and builtin need no node."""
     import msgspec
 
-    from ringrift.present.model_report import format_model, format_model_file
+    from ringrift.present.model_report import format_model, format_model_file, format_recipe
     from ringrift.registry.errors import ModelUnavailableError
     from ringrift.registry.evidence import load_archived_details
     from ringrift.registry.lineage import build_export_metadata
@@ -127,6 +128,7 @@ def show(
             result = {"path": str(file.path), "sha256": file.sha256, "config": file.config}
             result |= {"parent": file.parent, **msgspec.to_builtins(file.export or {})}
             result |= {"training": file.training} if file.training else {}
+            result |= {"recipe": file.recipe} if file.recipe else {}
             lines = format_model_file(file)
         else:
             found = registry.find(reference)
@@ -139,6 +141,9 @@ def show(
             result = {**msgspec.to_builtins(found), "lineage": metadata.lineage}
             candidate = None if found.verdict or as_json else _find_candidate(target, found)
             lines = format_model(found, metadata, view, candidate)
+            if (recipe := registry.read_local_recipe(found.sha256)) is not None:
+                result["recipe"] = recipe
+                lines += ["", *format_recipe(recipe)]
     if as_json:
         print_json(result)
     else:
@@ -165,7 +170,8 @@ def export(
     out: Annotated[
         Path | None,
         Parameter(
-            help="Output file or directory. Default: CONFIG-genN.safetensors.",
+            help="Output file, ending in .safetensors or .onnx, or a directory. Default: "
+            "CONFIG-genN.safetensors.",
             converter=parse_destination,
         ),
     ] = None,
@@ -179,7 +185,8 @@ def export(
 
     Works through any node, which fetches the file if needed. Requires the node's Unix socket or
     the operator role. If the local node is stopped, reads its data directory. A built-in model
-    needs no node, and is saved unchanged as CONFIG-builtin.safetensors.
+    needs no node, and is saved unchanged as CONFIG-builtin.safetensors. A name that ends in .onnx
+    selects an ONNX graph instead, which needs the optional ONNX packages.
     """
     from ringrift.ops.exports.models import export_model
     from ringrift.registry.references import parse_reference

@@ -6,12 +6,13 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ringrift.base.errors import as_user_error
+from ringrift.base.errors import UserError, as_user_error
 from ringrift.base.processes import PYTHON
 from ringrift.engine.config import Config
 from ringrift.ops import Reporter
 from ringrift.registry.errors import ModelError
 from ringrift.registry.registry import ModelRegistry, ResolvedModel
+from ringrift.train.onnx.signature import ONNX_SUFFIX, explain_onnx_limits, is_onnx_name
 from ringrift.wire.job import Weights
 
 if TYPE_CHECKING:
@@ -38,9 +39,14 @@ def compile_missing_kernels(reporter: Reporter) -> None:
 
 
 def resolve_model(
-    registry: ModelRegistry, option: str, text: str, config: str | None
+    registry: ModelRegistry, option: str, text: str, config: str | None, *, onnx: bool = False
 ) -> ResolvedModel:
-    """Resolve an option's model. An existing file takes precedence over other meanings."""
+    """Resolve an option's model. An existing file takes precedence over other meanings.
+
+    An ONNX file is accepted only with `onnx`.
+    """
+    if is_onnx_name(text) and not onnx:
+        raise UserError(f"{option}: {explain_onnx_limits(text)}")
     is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
     with as_user_error(ModelError, option=option):
         return registry.resolve(Path(text) if is_file else text, config)
@@ -49,11 +55,16 @@ def resolve_model(
 def validate_model(model: ResolvedModel, option: str, reporter: Reporter) -> None:
     """Check that a model runs. This imports PyTorch, so check everything else first."""
     from ringrift.train.network.weights import WeightsError
+    from ringrift.train.onnx.evaluator import validate_onnx
+    from ringrift.train.onnx.session import OnnxError, OnnxNetwork
     from ringrift.train.training.validation import load_validated_model
 
     announce_compilation(reporter)
-    with as_user_error(WeightsError, option=option):
-        load_validated_model(model.path, Config.parse(model.config), model.sha256)
+    with as_user_error(WeightsError, OnnxError, option=option):
+        if model.is_onnx:
+            validate_onnx(OnnxNetwork.read(model.path))
+        else:
+            load_validated_model(model.path, Config.parse(model.config), model.sha256)
 
 
 def load_model(
@@ -63,19 +74,22 @@ def load_model(
     config: str | None,
     reporter: Reporter,
     copy_to: Path | None = None,
+    *,
+    onnx: bool = False,
 ) -> tuple[Weights, str]:
     """Resolve an option's model, check that it runs, and return its file and configuration.
 
     With `copy_to`, the result is a copy in that directory, which stays valid if the original is
     replaced.
     """
-    model = resolve_model(registry, option, text, config)
+    model = resolve_model(registry, option, text, config, onnx=onnx)
     if model.generation is not None or model.is_builtin:
         reporter.note(f"{option}: using {model.label}.")
     path = model.path
     if copy_to is not None:
         with as_user_error(OSError, option=option):
-            path = shutil.copyfile(model.path, copy_to / f"{model.sha256}.safetensors")
+            suffix = ONNX_SUFFIX if model.is_onnx else ".safetensors"
+            path = shutil.copyfile(model.path, copy_to / f"{model.sha256}{suffix}")
     validate_model(model, option, reporter)
     return Weights(model.sha256, str(path)), model.config
 

@@ -13,11 +13,16 @@ from ringrift.player.analysis import DEFAULT_SIMULATIONS, Analysis, RankedMove
 from ringrift.player.first_turn import analyze_first_turn, is_first_turn
 from ringrift.player.options import SearchOptions
 from ringrift.player.pie_rule import add_swap
-from ringrift.player.search import PositionSearch, RankedChoice, ReserveTree, WinEvaluator
+from ringrift.player.search import (
+    AnyNetwork,
+    PositionSearch,
+    RankedChoice,
+    ReserveTree,
+    create_win_evaluator,
+)
 from ringrift.player.tactics import Tactics
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import make_value_function
-from ringrift.train.network import Network
 
 
 class Analyzer:
@@ -29,10 +34,10 @@ class Analyzer:
         reserve_tree: Limits the tree's size, and with it the search budget.
     """
 
-    def __init__(self, network: Network, tables: Tables, reserve_tree: ReserveTree) -> None:
+    def __init__(self, network: AnyNetwork, tables: Tables, reserve_tree: ReserveTree) -> None:
         self._tables = tables
         self._reserve_tree = reserve_tree
-        self._evaluator = WinEvaluator(network, tables)
+        self._evaluator = create_win_evaluator(network, tables)
         self._evaluate = make_value_function(tables, self._evaluator)
         self._search = PositionSearch(tables, self._evaluator, DEFAULT_SIMULATIONS, reserve_tree)
         self._referee = Referee(tables)

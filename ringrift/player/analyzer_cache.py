@@ -19,10 +19,11 @@ from ringrift.player.analyzer import Analyzer
 from ringrift.player.levels import Level
 from ringrift.player.memory import Lease, SearchMemory
 from ringrift.player.options import Deadline, SearchOptions
+from ringrift.player.search import AnyNetwork
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.cpu.fused import can_fuse
-from ringrift.train.network import Network
 from ringrift.train.network.architecture import PRESETS
+from ringrift.train.onnx.session import OnnxNetwork
 from ringrift.train.tactics.walk import NO_LIMITS, MoveLimits
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import GROWTH_STEPS, SERVING_COSTS
@@ -48,16 +49,14 @@ class AnalyzerCache:
     """
 
     @default_torch_modes()
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: AnyNetwork) -> None:
         self._network = copy.deepcopy(network)
         # Another thread may be in the middle of a search when the process forks.
         self._local_analyzers = PerProcess[dict[_Rules, Analyzer]]()
         self._leases: dict[_Rules, Lease] = {}
         self._lock = ForkSafeLock()
         self.memory: SearchMemory | None = None
-        network_bytes = sum(tensor.nbytes for tensor in network.state_dict().values())
-        copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
-        self._weight_bytes = copies * network_bytes
+        self._weight_bytes = _estimate_weight_bytes(network)
         self._growth_step: Preset | None = _find_growth_step(network)
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -134,7 +133,16 @@ class AnalyzerCache:
             lease.release()
 
 
-def _find_growth_step(network: Network) -> Preset | None:
+def _estimate_weight_bytes(network: AnyNetwork) -> int:
+    if isinstance(network, OnnxNetwork):
+        return network.nbytes
+    copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
+    return copies * sum(tensor.nbytes for tensor in network.state_dict().values())
+
+
+def _find_growth_step(network: AnyNetwork) -> Preset | None:
+    if isinstance(network, OnnxNetwork):
+        return None
     fields = asdict(network.architecture).items()
     for preset in GROWTH_STEPS:
         if PRESETS[preset].items() <= fields:

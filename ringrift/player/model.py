@@ -22,6 +22,8 @@ from ringrift.train.cpu.fused import is_small
 from ringrift.train.inference.evaluator import Device, resolve_device
 from ringrift.train.network import Network
 from ringrift.train.network.weights import WeightsError
+from ringrift.train.onnx.evaluator import validate_onnx
+from ringrift.train.onnx.session import OnnxError, OnnxNetwork
 from ringrift.train.training.validation import load_validated_model
 
 
@@ -45,7 +47,11 @@ class Model:
     """
 
     def __init__(
-        self, network: Network, config: str, sha256: str, generation: int | None = None
+        self,
+        network: Network | OnnxNetwork,
+        config: str,
+        sha256: str,
+        generation: int | None = None,
     ) -> None:
         self.config, self.sha256, self.generation = config, sha256, generation
         self.analyzers = AnalyzerCache(network)  # For `serve` and `play`; not in the Python API.
@@ -205,7 +211,7 @@ def load_model(
     The first use on a machine compiles the game engine, which takes a few minutes.
 
     Args:
-        reference: The path of a model file, "builtin", "champion", "cpu-champion", "latest", a
+        reference: A safetensors or ONNX file, "builtin", "champion", "cpu-champion", "latest", a
             generation such as "12", or a hash prefix. A `Path` is always a file. Files and
             "builtin" need no node.
         config: The game configuration. It is required only if several models match. For "builtin",
@@ -233,16 +239,27 @@ def move_to_device(network: Network, device: Device) -> Network:
     return network if is_small(network) else network.to(resolved)
 
 
+def prepare_onnx(network: OnnxNetwork, device: Device) -> OnnxNetwork:
+    """Return an ONNX model after a trial run. Raises `OnnxError`."""
+    if str(device) not in ("cpu", "auto"):
+        raise OnnxError(f"{network.name} is an ONNX model, which runs only on the CPU.")
+    validate_onnx(network)
+    return network
+
+
 @default_torch_modes()
 def load_resolved(resolved: ResolvedModel, device: Device = "cpu") -> Model:
     """Load and validate a model file and its kernels. Raises `ModelReferenceError`."""
+    network: Network | OnnxNetwork
     try:
-        _, network = load_validated_model(
-            resolved.path, Config.parse(resolved.config), resolved.sha256
-        )
-    except WeightsError as error:
+        if resolved.is_onnx:
+            network = prepare_onnx(OnnxNetwork.read(resolved.path), device)
+        else:
+            config = Config.parse(resolved.config)
+            _, loaded = load_validated_model(resolved.path, config, resolved.sha256)
+            network = move_to_device(loaded, device)
+    except (WeightsError, OnnxError) as error:
         raise ModelReferenceError(str(error)) from error
-    network = move_to_device(network, device)
     model = Model(network, resolved.config, resolved.sha256, resolved.generation)
     model.analyze(model.new_game(), simulations=2, seed=0)  # Otherwise the first move is slow.
     model.analyze(model.new_game(), level=MIN_LEVEL, seed=0)  # This loads the kernel for tactics.

@@ -6,7 +6,6 @@ includes the final rank, so the win head's outputs are averaged over the same tr
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
-from typing import cast
 
 import numpy as np
 import torch
@@ -21,7 +20,10 @@ from ringrift.train.games.player import match_budget
 from ringrift.train.inference.cpu_layers import optimize_for_cpu
 from ringrift.train.inference.kernels.simulations import create_loop
 from ringrift.train.inference.quantization import fuse_in_best_precision
+from ringrift.train.inference.utilities import compute_utilities
 from ringrift.train.network import Network
+from ringrift.train.onnx.evaluator import OnnxEvaluator
+from ringrift.train.onnx.session import OnnxNetwork
 from ringrift.train.search import kernels
 from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import DONE, WIN_SHARE, Forest, grow_edge_arrays
@@ -59,9 +61,7 @@ class WinEvaluator:
         if self._device.type == "cpu" and not is_fused:
             self._network = optimize_for_cpu(self._network)
         self.loop = None if self._fused is None else create_loop(self._fused, slots=1)
-        players = network.architecture.players
-        self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)
-        self.wins = np.zeros((0, players), np.float32)
+        self.wins = np.zeros((0, network.architecture.players), np.float32)
 
     def evaluate(self, planes: Floats) -> tuple[Floats, Floats]:
         return self.evaluate_wanted(planes, None)
@@ -74,20 +74,25 @@ class WinEvaluator:
             return logits, utilities
         with torch.inference_mode():
             outputs = self._network(torch.as_tensor(planes).to(self._device))
-        # This is `evaluator.utilities` in NumPy. PyTorch would start its thread pool for every
-        # leaf, which is many times slower than the network itself on a busy machine.
-        self.wins = _softmax(outputs.wins.cpu().numpy())
-        logits = outputs.policy.cpu().numpy()
-        if outputs.ranks is None:
-            return logits, self.wins
-        rank_utilities = _softmax(outputs.ranks.cpu().numpy()) @ self._rank_values
-        return logits, cast(Floats, WIN_SHARE * self.wins + rank_utilities)
+        ranks = None if outputs.ranks is None else outputs.ranks.cpu().numpy()
+        utilities, self.wins = compute_utilities(outputs.wins.cpu().numpy(), ranks)
+        return outputs.policy.cpu().numpy(), utilities
+
+
+AnyNetwork = Network | OnnxNetwork
+AnyWinEvaluator = WinEvaluator | OnnxEvaluator
+
+
+def create_win_evaluator(network: AnyNetwork, tables: Tables) -> AnyWinEvaluator:
+    if isinstance(network, OnnxNetwork):
+        return OnnxEvaluator(network, tables)
+    return WinEvaluator(network, tables)
 
 
 class _WinAppender:
     """An evaluator for `Search(track_wins=True)`."""
 
-    def __init__(self, evaluator: WinEvaluator) -> None:
+    def __init__(self, evaluator: AnyWinEvaluator) -> None:
         self._evaluator = evaluator
 
     def evaluate(self, planes: Floats) -> tuple[Floats, Floats]:
@@ -98,11 +103,6 @@ class _WinAppender:
     ) -> tuple[Floats, Floats]:
         logits, utilities = self._evaluator.evaluate_wanted(planes, wanted)
         return logits, np.concatenate([utilities, self._evaluator.wins], axis=1)
-
-
-def _softmax(logits: Floats) -> Floats:
-    odds = np.exp(logits - logits.max(axis=-1, keepdims=True))
-    return odds / odds.sum(axis=-1, keepdims=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class PositionSearch(Search):
     """
 
     def __init__(
-        self, tables: Tables, evaluator: WinEvaluator, capacity: int, reserve_tree: ReserveTree
+        self, tables: Tables, evaluator: AnyWinEvaluator, capacity: int, reserve_tree: ReserveTree
     ) -> None:
         track_wins = tables.players > 2
         source = _WinAppender(evaluator) if track_wins else evaluator

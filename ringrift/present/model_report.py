@@ -11,7 +11,9 @@ from ringrift.present.models import (
     format_value_loss,
 )
 from ringrift.present.table import format_fields, format_table
+from ringrift.settings.differences import DEFAULTS, format_assignments, list_recipe, subtract_values
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
+from ringrift.wire.job import Recipe
 from ringrift.wire.views import (
     EvaluatorView,
     ModelsView,
@@ -156,7 +158,22 @@ def _format_panel(panel: PanelView) -> list[str]:
 def format_model_file(file: ModelFile) -> list[str]:
     """Describe a model file. The status and rating of an export are those at its creation."""
     lines = _format_file_fields(file)
+    if file.recipe is not None:
+        lines += ["", *format_recipe(file.recipe)]
     return [*lines, "", *_format_training(file.training)] if file.training else lines
+
+
+def format_recipe(recipe: Recipe) -> list[str]:
+    """List the settings that made a model and that differ from this release's defaults."""
+    changes = subtract_values(recipe.settings, list_recipe(DEFAULTS))
+    changes.pop("pipeline.configs", None)
+    return format_fields(
+        [
+            ("Trained by", f"ringrift {recipe.version}, after {recipe.games:,} games"),
+            ("Learning rate", f"{recipe.learning_rate:.3g}"),
+            ("Settings", format_assignments(changes) or "the defaults"),
+        ]
+    )
 
 
 def _format_training(stages: Sequence[TrainingStage]) -> list[str]:

@@ -101,7 +101,11 @@ def rebase_reference(text: str, source: Path, target: Path) -> str:
 
 def is_model_reference(text: str) -> bool:
     """Return whether `text` is clearly a model, for arguments that also accept other names."""
-    if "/" in text or text.endswith(".safetensors") or _CONFIG_PREFIX.fullmatch(text):
+    if (
+        "/" in text
+        or text.lower().endswith((".safetensors", ".onnx"))
+        or _CONFIG_PREFIX.fullmatch(text)
+    ):
         return True
     try:
         return parse_reference(text).kind != "path"

@@ -3,6 +3,7 @@
 import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
@@ -20,9 +21,12 @@ from ringrift.registry.references import (
     parse_reference,
     select_model,
 )
+from ringrift.settings.location.paths import NodePaths
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import ModelFile, inspect_model_file
+from ringrift.train.onnx.signature import explain_onnx_limits, is_onnx_name
 from ringrift.wire.files import ShardQuery, ShardsView
+from ringrift.wire.job import Recipe
 from ringrift.wire.views import ModelQuery, ModelsView, ModelView, RatingView
 
 if TYPE_CHECKING:
@@ -55,6 +59,11 @@ class ResolvedModel:
     def is_builtin(self) -> bool:
         """Whether it is the model that ships with the package."""
         return self.path == builtin.get_model_path(self.config).resolve()
+
+    @property
+    def is_onnx(self) -> bool:
+        """Whether it is an ONNX file, which can only play."""
+        return is_onnx_name(self.path.name)
 
     @property
     def label(self) -> str:
@@ -115,6 +124,11 @@ class ModelRegistry:
                 raise ModelReferenceError(str(error)) from error
 
         return cls(list_addresses, failover=url is None)
+
+    @classmethod
+    def for_directory(cls, data: Path) -> Self:
+        """Select a data directory's node, also if its path is too long for a socket."""
+        return cls(lambda: [NodePaths(data).socket])
 
     def __enter__(self) -> Self:
         return self
@@ -193,6 +207,8 @@ class ModelRegistry:
             config: The game configuration. It may be omitted if only one model matches.
         """
         parsed = _to_reference(reference, config)
+        if parsed.kind == "path" and is_onnx_name(parsed.value):
+            return _resolve_onnx(parsed)
         if parsed.is_file:
             file = read_model_file(parsed)
             generation = None if file.export is None else file.export.generation
@@ -202,6 +218,13 @@ class ModelRegistry:
         rating = None if model.rating.elo is None else model.rating
         path = self._obtain_file(model.sha256)
         return ResolvedModel(path, model.sha256, model.config, model.generation, rating)
+
+    def read_local_recipe(self, sha256: str) -> Recipe | None:
+        """Return a model's recipe, if it has one and the local node stores its file."""
+        with suppress(OSError, HeaderError):
+            if (path := self._source.find_local_file(sha256)) is not None:
+                return inspect_model_file(path).recipe
+        return None
 
     def read_file(self, sha256: str) -> Iterator[bytes]:
         """Yield a listed model or shard in chunks, bypassing the cache.
@@ -244,6 +267,8 @@ def read_model_file(reference: ModelReference) -> ModelFile:
     name = reference.value
     if reference.kind == "builtin":
         name = str(builtin.get_model_path(reference.config or builtin.DEFAULT_CONFIG))
+    if is_onnx_name(name):
+        raise ModelReferenceError(explain_onnx_limits(name))
     try:
         file = inspect_model_file(Path(expand_home(name)))
     except OSError as error:
@@ -256,6 +281,22 @@ def read_model_file(reference: ModelReference) -> ModelFile:
     if reference.config not in (None, file.config):
         raise ModelReferenceError(f"{name} is a model for {file.config}, not {reference.config}.")
     return file
+
+
+def _resolve_onnx(reference: ModelReference) -> ResolvedModel:
+    from ringrift.train.onnx.session import OnnxError, OnnxNetwork
+
+    name = reference.value
+    try:
+        path = Path(expand_home(name))
+        network = OnnxNetwork.read(path)
+    except (OnnxError, OSError) as error:
+        raise ModelReferenceError(str(error)) from error
+    config = network.config.name
+    if reference.config not in (None, config):
+        raise ModelReferenceError(f"{name} is a model for {config}, not {reference.config}.")
+    # A link keeps its own name, whose suffix identifies the format.
+    return ResolvedModel(path.absolute(), network.sha256, config, None, None)
 
 
 def _build_query(reference: ModelReference) -> ModelQuery:

@@ -25,6 +25,7 @@ from ringrift.registry.errors import (
     ModelUnavailableError,
 )
 from ringrift.settings.directory import NodePaths, PathError, read_identity
+from ringrift.settings.location.paths import MAX_SOCKET_PATH
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, ShardsView
 from ringrift.wire.views import ModelQuery, ModelsView
 
@@ -94,6 +95,8 @@ class NodeSource:
         self, online: Callable[[Client], T], offline: Callable[["StoppedNode"], T] | None
     ) -> T:
         try:
+            if self._sockets and len(bytes(self._sockets[0])) > MAX_SOCKET_PATH:
+                raise NotRunningError(f"{self._sockets[0].parent} is too long for a socket.")
             result = self._connection.read(lambda client: online(_require_listener(client)))
         except ClientError as error:
             if offline is None or not self._sockets or not isinstance(error, NotRunningError):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.net.access import RequestError
-from ringrift.player.model import Model, move_to_device
+from ringrift.player.model import Model, move_to_device, prepare_onnx
 from ringrift.player.options import Deadline
 from ringrift.serve.decoding import InvalidStateError, decode_move_request, decode_web_request
 from ringrift.serve.messages import Limits
@@ -26,6 +26,8 @@ from ringrift.serve.webgame.player import (
 from ringrift.serve.worker_memory import WorkerMemory
 from ringrift.train.inference.evaluator import DeviceError
 from ringrift.train.network.weights import WeightsError, decode_weights
+from ringrift.train.onnx.session import OnnxError, OnnxNetwork
+from ringrift.train.onnx.signature import is_onnx_name
 from ringrift.train.training.validation import validate_model
 from ringrift.wire.views import ErrorView
 
@@ -77,7 +79,7 @@ class Searcher:
             return _reject_model(shortage)
         try:
             self.models[task.identity.config] = self._build_model(task)
-        except (WeightsError, DeviceError) as error:
+        except (WeightsError, OnnxError, DeviceError) as error:
             return _reject_model(str(error))
         self._memory.reset()
         return Reply(200)
@@ -86,9 +88,12 @@ class Searcher:
         identity = task.identity
         path = Path(task.path)
         config = Config.parse(identity.config)
-        _, network = decode_weights(task.content, path, config)
-        validate_model(network, path, config)
-        network = move_to_device(network, self._limits.device)
+        if is_onnx_name(task.path):
+            network = prepare_onnx(OnnxNetwork(task.content, task.path), self._limits.device)
+        else:
+            _, network = decode_weights(task.content, path, config)
+            validate_model(network, path, config)
+            network = move_to_device(network, self._limits.device)
         model = Model(network, identity.config, identity.sha256, identity.generation)
         model.analyzers.memory = self._memory.search
         warm_up(model)

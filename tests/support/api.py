@@ -281,6 +281,7 @@ def build_arguments(directory: Path, architecture: str) -> dict[str, object]:
         "precision": "float32",
         "graphs": False,
         "planes": planes.numpy(),
+        "inputs": ("planes", "lookahead_v1"),
         "wanted": np.arange(2 * game.tables.actions),
         "given": [planes],
         "Evaluator.start.wanted": torch.arange(5),

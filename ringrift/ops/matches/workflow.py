@@ -126,7 +126,7 @@ def _plan_matches(
     request: MatchRequest, registry: ModelRegistry, reporter: Reporter, directory: Path
 ) -> dict[str, MatchPlan]:
     """Copy the models to `directory`, and return each match by the name of its opponent."""
-    load = partial(load_model, registry, reporter=reporter, copy_to=directory)
+    load = partial(load_model, registry, reporter=reporter, copy_to=directory, onnx=True)
     candidate, config = load("--model", request.model, request.config)
     judge = None if request.judge is None else load("--judge", request.judge, config)[0]
     simulations = DEFAULT_SIMULATIONS if request.simulations is None else request.simulations

@@ -29,6 +29,9 @@ from ringrift.train.games.timed_player import TimedPlayer
 from ringrift.train.inference.autotune import Precision
 from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
+from ringrift.train.onnx.evaluator import OnnxEvaluator
+from ringrift.train.onnx.session import OnnxNetwork
+from ringrift.train.onnx.signature import is_onnx_name
 from ringrift.train.search.search import SearchEvaluator
 from ringrift.wire.job import (
     GAMES_UNIT,
@@ -237,7 +240,8 @@ class _Arena:
         return min(self._job.openings * self.tables.players, _MAX_SLOTS)
 
     def _load_model(self, weights: Weights) -> SearchEvaluator:
-        if self._job.move_ms is not None:  # CPU time would not include the work of a GPU.
+        # CPU time would not include the work of a GPU.
+        if self._job.move_ms is not None or is_onnx_name(weights.path):
             return _load_local_evaluator(self._job, weights, "cpu")
         return self._load(weights, self._slots)
 
@@ -286,6 +290,8 @@ def _load_local_evaluator(
     job: EvaluationJob, weights: Weights, device: Device, precision: Precision = "auto"
 ) -> SearchEvaluator:
     config, path = Config.parse(job.config), Path(weights.path)
+    if is_onnx_name(path.name):
+        return OnnxEvaluator(OnnxNetwork.read(path), tables_for(config))
     return load_evaluator(
         config, path, seed=0, sha256=weights.sha256, precision=precision, device=device
     )

@@ -152,7 +152,7 @@ class GridFilter(nn.Module):
 
 def to_grid(x: Tensor, board: tuple[int, int]) -> Tensor:
     """View `[B, cells, C]` as `[B, C, H, W]` for a square board of size (H, W)."""
-    return x.reshape(len(x), *board, x.shape[2]).permute(0, 3, 1, 2)
+    return x.reshape(x.shape[0], *board, x.shape[2]).permute(0, 3, 1, 2)
 
 
 def from_grid(x: Tensor) -> Tensor:

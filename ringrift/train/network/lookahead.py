@@ -3,6 +3,7 @@
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.fx.experimental.proxy_tensor import get_proxy_mode
 from torch.nn import functional
 
 from ringrift.engine.config import Config
@@ -81,6 +82,11 @@ class Lookahead(nn.Module):
 
     def forward(self, planes: Tensor) -> Tensor:
         """Extend `[B, cells, P]` to `[B, cells, P + features]`. This always runs on the CPU."""
+        if _is_tracing():
+            raise RuntimeError(
+                "A network with lookahead features cannot be traced, because they are computed "
+                "outside PyTorch. Use `ringrift models export MODEL FILE.onnx`."
+            )
         t = tables_for(self.config)
         if planes.shape[1:] != (t.cells, t.planes):  # the kernel would write out of bounds
             raise ValueError(
@@ -101,7 +107,17 @@ class Lookahead(nn.Module):
         said = said.to(torch.promote_types(said.dtype, torch.float32))
         flat = functional.pad(said, (0, 0, 0, 1)).flatten(1)
         one, other = (
-            flat.gather(1, indices.expand(len(flat), -1) if actions is None else indices[actions])
+            flat.gather(
+                1, indices.expand(flat.shape[0], -1) if actions is None else indices[actions]
+            )
             for indices in self.terms
         )
         return one + other
+
+
+def _is_tracing() -> bool:
+    """Return whether a graph is being recorded, which would hold the example's features."""
+    # `torch.compile` leaves its graph for the search, and is therefore correct.
+    if torch.compiler.is_dynamo_compiling() and not torch.compiler.is_exporting():
+        return False
+    return torch.jit.is_tracing() or torch.compiler.is_exporting() or get_proxy_mode() is not None

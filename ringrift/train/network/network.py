@@ -172,7 +172,7 @@ class Network(nn.Module):
             return self.outlook.logits(x)
         if self.places is not None:
             a = self.architecture
-            grid = x.new_zeros(len(x), a.height * a.width, x.shape[2])
+            grid = x.new_zeros(x.shape[0], a.height * a.width, x.shape[2])
             x = grid.index_copy(1, self.places, x)
         return x.transpose(1, 2).flatten(1)
 

@@ -19,7 +19,7 @@ from torch import Tensor
 
 from ringrift.base.arguments import convert_arguments
 from ringrift.base.versions import explain_newer, explain_unreadable
-from ringrift.engine.config import Config
+from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import (
     Artifact,
     ArtifactError,
@@ -77,16 +77,19 @@ def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifa
 
     Args:
         directory: The destination directory, which is created if necessary.
-        network: The network whose parameters and buffers are saved.
-        info: The metadata. Its architecture must match `network` for the file to be loadable.
+        network: The network whose parameters and buffers are saved, in float32.
+        info: The metadata, whose architecture must match `network`.
 
     Returns:
         The saved file's path and SHA-256.
 
     Raises:
+        WeightsError: `load_weights` would reject the file, as after adding a layer.
         OSError: The file cannot be written.
     """
     tensors = _make_contiguous(network.state_dict())
+    tensors = {name: it.float() if it.is_floating_point() else it for name, it in tensors.items()}
+    _check_loadable(tensors, info)
     facts = msgspec.to_builtins(info)
     if not info.architecture.outlook:
         del facts["architecture"]["outlook"]  # older nodes reject unknown fields
@@ -96,6 +99,30 @@ def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifa
         del facts["recipe"]  # so that saving an older model again keeps its hash
     metadata = {_METADATA_KEY: msgspec.json.encode(facts, order="sorted").decode()}
     return write_artifact(directory, "safetensors", lambda out: out.write(save(tensors, metadata)))
+
+
+@default_torch_modes()
+def _check_loadable(tensors: dict[str, Tensor], info: WeightsInfo) -> None:
+    try:
+        config = Config.parse(info.config)
+    except EngineError as error:
+        raise WeightsError(f"Cannot save the network: {error}") from error
+    if info.encoding != ENCODING_VERSION or not _has_shape_of(info.architecture, config):
+        raise WeightsError(
+            f"Cannot save the network: its architecture or encoding does not fit {config.name}."
+        )
+    expected = create_blank_network(config, info.architecture).state_dict()
+    if mismatch := _find_mismatch(tensors, expected):
+        raise WeightsError(
+            f"Cannot save the network, because it differs from `info.architecture`: {mismatch}. "
+            "Export a network of your own design to ONNX instead."
+        )
+    if not _is_finite(tensors):
+        raise WeightsError("Cannot save the network: it has NaN or infinite weights.")
+
+
+def _is_finite(tensors: dict[str, Tensor]) -> bool:
+    return all(torch.isfinite(tensor).all() for tensor in tensors.values())
 
 
 def _make_contiguous(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
@@ -143,9 +170,12 @@ def decode_weights(content: bytes, path: Path, config: Config) -> tuple[WeightsI
     _check_compatible(path, info, config)
     _check_declared_size(path, info.architecture, tensors)
     network = create_blank_network(config, info.architecture)
-    _check_tensors(path, tensors, network.state_dict())
+    if mismatch := _find_mismatch(tensors, network.state_dict()):
+        raise WeightsError(
+            f"The tensors in {path} do not match its architecture: {mismatch}. Retrain the model."
+        )
     network.load_state_dict(tensors)
-    if not all(torch.isfinite(tensor).all() for tensor in tensors.values()):
+    if not _is_finite(tensors):
         raise WeightsError(
             f"{path} contains NaN or infinite weights. Retrain from its parent model."
         )
@@ -168,13 +198,15 @@ def _check_compatible(path: Path, info: WeightsInfo, config: Config) -> None:
             f"{path} uses encoding version {info.encoding}, but this version of ringrift "
             f"requires {ENCODING_VERSION}. Retrain the model."
         )
-    reference = architecture_for(config)
-    if any(
-        getattr(info.architecture, field) != getattr(reference, field) for field in _CONFIG_FIELDS
-    ):
+    if not _has_shape_of(info.architecture, config):
         raise WeightsError(
             f"{path} has the wrong input or output shape for {config.name}. Retrain the model."
         )
+
+
+def _has_shape_of(architecture: Architecture, config: Config) -> bool:
+    reference = architecture_for(config)
+    return all(getattr(architecture, it) == getattr(reference, it) for it in _CONFIG_FIELDS)
 
 
 def _check_declared_size(path: Path, declared: Architecture, tensors: dict[str, Tensor]) -> None:
@@ -184,18 +216,14 @@ def _check_declared_size(path: Path, declared: Architecture, tensors: dict[str, 
         raise WeightsError(f"{path} is damaged: it is too small for the architecture it declares.")
 
 
-def _check_tensors(path: Path, found: dict[str, Tensor], expected: dict[str, Tensor]) -> None:
-    reason = f"The tensors in {path} do not match its architecture"
+def _find_mismatch(found: dict[str, Tensor], expected: dict[str, Tensor]) -> str | None:
     for name in sorted(found.keys() ^ expected.keys()):
-        problem = "missing" if name in expected else "unexpected"
-        raise WeightsError(f"{reason}: {name} is {problem}. Retrain the model.")
+        return f"{name} is {'missing' if name in expected else 'unexpected'}"
     for name, tensor in found.items():
         wanted = expected[name]
         if tensor.shape != wanted.shape or tensor.dtype != wanted.dtype:
-            raise WeightsError(
-                f"{reason}: {name} is {_describe_tensor(tensor)}, "
-                f"expected {_describe_tensor(wanted)}. Retrain the model."
-            )
+            return f"{name} is {_describe_tensor(tensor)}, expected {_describe_tensor(wanted)}"
+    return None
 
 
 def _describe_tensor(tensor: Tensor) -> str:
