@@ -7,7 +7,7 @@ Cells are written as x,y on square boards and in cube coordinates x,y,z on hex b
 import re
 from collections.abc import Callable
 from functools import lru_cache
-from itertools import pairwise
+from itertools import compress, pairwise
 
 from ringrift.base.versions import explain_newer
 from ringrift.engine import moves, state
@@ -232,50 +232,65 @@ _FIELDS = (
 _NUMBER = re.compile(r"0|[1-9][0-9]{0,3}", re.ASCII)
 
 
-def _format_stack(t: Tables, values: list[int], cell: int) -> str:
-    owners: list[str] = []
-    ring = values[t.at_top + cell]
+_SEAT_NAMES = "1234"
+
+
+def _format_stack(t: Tables, s: memoryview, cell: int) -> str:
+    owners = ""
+    at_owner = t.at_owner
+    at_below = t.at_below
+    ring = s[t.at_top + cell]
     while ring >= 0:
-        owners.append(str(values[t.at_owner + ring] + 1))
-        ring = values[t.at_below + ring]
-    return "".join(reversed(owners))
+        owners = _SEAT_NAMES[s[at_owner + ring]] + owners
+        ring = s[at_below + ring]
+    return owners
 
 
 def _format_lps(values: list[int], players: int) -> str:
     if values[state.PHASE] == state.GAME_OVER:
         return "-"
-    mask = "".join("-01"[v + 1] for v in values[state.LPS_MASK : state.LPS_MASK + players])
+    mask = "".join(["-01"[v + 1] for v in values[state.LPS_MASK : state.LPS_MASK + players]])
     first, holder = values[state.LPS_FIRST] + 1, values[state.LPS_HOLDER] + 1
     return f"{first}:{mask}:{holder}:{values[state.LPS_ROUNDS]}"
 
 
-def format_state(t: Tables, s: Row) -> str:
-    """Format a position in canonical state notation."""
-    board, n = get_board_name(t), t.players
-    names = cell_names(board)
-    values: list[int] = s.tolist()
+def format_board(t: Tables, s: Row) -> str:
+    """Format the stacks, markers and collapsed cells of state notation."""
+    names = cell_names(get_board_name(t))
+    values = s.data
     stacks: list[str] = []
     markers: list[str] = []
     collapsed: list[str] = []
-    for cell, content in enumerate(values[state.CELLS : state.CELLS + t.cells]):
-        if content == state.EMPTY:
-            continue
+    contents: list[int] = s[state.CELLS : state.CELLS + t.cells].tolist()
+    for cell in compress(range(t.cells), contents):  # An empty cell is 0.
+        content = contents[cell]
         if content >= state.STACK:
             stacks.append(f"{names[cell]}:{_format_stack(t, values, cell)}")
         elif content >= state.COLLAPSED:
-            collapsed.append(f"{names[cell]}:{content - state.COLLAPSED + 1}")
+            collapsed.append(f"{names[cell]}:{_SEAT_NAMES[content - state.COLLAPSED]}")
         else:
-            markers.append(f"{names[cell]}:{content - state.MARKER + 1}")
+            markers.append(f"{names[cell]}:{_SEAT_NAMES[content - state.MARKER]}")
+    return f"S={';'.join(stacks)}|M={';'.join(markers)}|C={';'.join(collapsed)}"
 
-    def format_per_seat(at: int) -> str:
-        return ",".join(map(str, values[at : at + n]))
 
+@lru_cache(maxsize=4096)
+def _format_counts(*counts: int) -> str:
+    return ",".join(map(str, counts))
+
+
+def format_state(t: Tables, s: Row, cells: str | None = None) -> str:
+    """Format a position in canonical state notation. `cells` is its `format_board`, if known."""
+    board, n = get_board_name(t), t.players
+    values: list[int] = s[: state.CELLS].tolist()
+    hand = _format_counts(*values[state.HAND : state.HAND + n])
+    eliminated = _format_counts(*values[state.ELIM : state.ELIM + n])
+    territory = _format_counts(*values[state.TERR : state.TERR + n])
     must, winner = values[state.MUST], values[state.WINNER]
     return (
         f"RR1|{board}|n={n}|ph={state.PHASE_NAMES[values[state.PHASE]]}|p={values[state.SEAT] + 1}"
-        f"|hand={format_per_seat(state.HAND)}|elim={format_per_seat(state.ELIM)}|terr={format_per_seat(state.TERR)}"
-        f"|S={';'.join(stacks)}|M={';'.join(markers)}|C={';'.join(collapsed)}"
-        f"|must={names[must] if must >= 0 else '-'}|pend={state.PEND_NAMES[values[state.PEND]]}"
+        f"|hand={hand}|elim={eliminated}|terr={territory}|{cells or format_board(t, s)}"
+        f"|must={cell_names(board)[must] if must >= 0 else '-'}"
+        f"|pend={state.PEND_NAMES[values[state.PEND]]}"
         f"|rec={values[state.REC]}|act={values[state.ACT]}|lps={_format_lps(values, n)}"
         f"|swap={values[state.SWAP]}|win={winner + 1 if winner >= 0 else '-'}"
     )

@@ -13,19 +13,17 @@ from ringrift.base.writing import atomic_write
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.notation import get_board_name
+from ringrift.engine.steps import StepRecorder
 from ringrift.engine.verify import (
     Record,
     get_field,
     get_integer,
     get_object,
     get_steps,
-    legal_hash,
-    short_hash,
 )
 
 RECORDED = "recorded"
 """The player that repeats the moves of a loaded game."""
-_STEPS_BETWEEN_STATES = 25
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,39 +55,41 @@ def new_start(config: str, swap: bool) -> Start:
     return Start(Game.new(config, swap=swap).state)
 
 
-def _replay_steps(start: Start, moves: list[str]) -> tuple[Game, list[dict[str, Any]]]:
-    game, steps = start.game(), list[dict[str, Any]]()
-    for number, move in enumerate(moves, 1):
-        legal = sorted(game.legal())
-        step: dict[str, Any] = {"m": move, "p": game.seat, "ph": game.phase, "n": len(legal)}
-        game.play(move)
-        state = game.state
-        step |= {"lh": legal_hash(legal), "sh": short_hash(state)}
-        if number == len(moves) or number % _STEPS_BETWEEN_STATES == 0:
-            step["state"] = state
-        if number == len(moves):
-            step["legal"] = legal
-        steps.append(step)
-    return game, steps
-
-
 def build_record(
     start: Start, moves: list[str], *, seats: tuple[str, ...], seed: int, resigned: int | None
 ) -> dict[str, Any]:
     """Build a game record. An unfinished game has a null result, even if a seat `resigned`."""
-    game, steps = _replay_steps(start, moves)
-    t, result = game.tables, game.result
+    record = RecordBuilder(start).build(moves)
+    name = f"play-{record['board']}-{record['players']}p-{seed}"
+    labels = {"id": name, "seed": seed, "policy": "play", "seats": ",".join(seats)}
+    return labels | {"resigned": resigned} | record
+
+
+class RecordBuilder:
+    """Builds the records of games that share a start, without labels. It is not thread-safe."""
+
+    def __init__(self, start: Start) -> None:
+        self._start = start
+        self._first = start.game()
+        self._recorder = StepRecorder(self._first.tables)
+
+    def build(self, moves: list[str]) -> dict[str, Any]:
+        """Return a game's record. Raises `EngineError` if a move is illegal."""
+        row = self._first.row
+        steps = self._recorder.record(row, moves)
+        return _describe_game(self._start, Game(self._first.tables, row), steps)
+
+
+def _describe_game(start: Start, game: Game, steps: list[dict[str, Any]]) -> dict[str, Any]:
+    t = game.tables
+    result = game.result
     board = get_board_name(t)
     outcome = None
     if result is not None:
         outcome = {"winner": result.winner, "reason": result.reason, "ranking": result.ranking}
     return {
-        "id": f"play-{board}-{t.players}p-{seed}",
         "board": board,
         "players": t.players,
-        "seed": seed,
-        "policy": "play",
-        "seats": ",".join(seats),
         "start": start.kind,
         "rules": {
             "variant": "spec",
@@ -102,7 +102,6 @@ def build_record(
         },
         "init": start.state,
         "result": outcome,
-        "resigned": resigned,
         # A last-player-standing win occurs at the start of a turn, so that turn does not count.
         "turns": game.turn - (result is None or result.reason == "lps_rounds"),
         "n_steps": len(steps),

@@ -15,6 +15,7 @@ from ringrift.present.game_report import NO_GAMES
 from ringrift.registry.errors import FileUnavailableError
 from ringrift.registry.games import SelectedShard, read_games
 from ringrift.registry.registry import ModelRegistry
+from ringrift.wire.files import ShardView
 
 if TYPE_CHECKING:
     from ringrift.train.data.shards import GameRecord, ShardHeader
@@ -104,7 +105,7 @@ def _read_selected(
     result: ExportResult,
     reporter: Reporter,
     skip_missing: bool,
-) -> "Iterator[tuple[ShardHeader, GameRecord]]":
+) -> "Iterator[tuple[ShardView, ShardHeader, GameRecord]]":
     total = sum(each.games for each in selected)
     for each in selected:
         try:
@@ -119,5 +120,5 @@ def _read_selected(
         for game in games:
             done = result.games + result.skipped
             reporter.progress(f"Exporting games: {done:,} of {total:,} ({done / total:.0%})")
-            yield header, game
+            yield each.shard, header, game
             result.games += 1

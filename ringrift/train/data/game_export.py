@@ -3,6 +3,7 @@
 import zipfile
 from collections.abc import Iterable
 from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from shutil import copyfileobj
 from typing import Any, BinaryIO, Final
@@ -15,33 +16,43 @@ from numpy.typing import DTypeLike, NDArray
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.state import SEAT, tables_for
-from ringrift.engine.trace import build_record, new_start
+from ringrift.engine.trace import RecordBuilder, new_start
 from ringrift.train.data.replay import Replayer
-from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader
+from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, has_baseline
+from ringrift.wire.files import ShardView
 
 NPZ_FORMAT: Final = "ringrift-games"
 NPZ_VERSION: Final = 1
 
-Games = Iterable[tuple[ShardHeader, GameRecord]]
+Games = Iterable[tuple[ShardView, ShardHeader, GameRecord]]
 
 
 def write_records(file: BinaryIO, games: Games) -> None:
     """Write one recorded game per line. Raises `RecordError` if a game cannot be replayed."""
-    for header, game in games:
-        start = new_start(header.config, header.swap)
+    get_builder = cache(_create_builder)
+    for shard, header, game in games:
         try:
-            record = build_record(start, list(game.moves), seats=(), seed=0, resigned=None)
+            record = get_builder(header.config, header.swap).build(list(game.moves))
         except EngineError as error:
             raise RecordError(f"game {game.number} of run {header.run_id}: {error}") from error
-        del record["seats"], record["seed"], record["resigned"]
-        record |= {
+        labels = {
             "id": f"{header.run_id}-{game.number}",
             "policy": "export",
             "run": header.run_id,
             "number": game.number,
             "models": game.models,
+            "model": header.source,
+            "opening_turns": game.opening_turns,
+            "has_baseline": has_baseline(game),
+            "node": shard.node,
+            "stored_at": shard.at,
+            "imported_from": shard.imported_from,
         }
-        file.write(msgspec.json.encode(record) + b"\n")
+        file.write(msgspec.json.encode(labels | record) + b"\n")
+
+
+def _create_builder(config: str, swap: bool) -> RecordBuilder:
+    return RecordBuilder(new_start(config, swap))
 
 
 def write_arrays(file: BinaryIO, games: Games, config: Config, scratch: Path) -> None:
@@ -60,8 +71,8 @@ def write_arrays(file: BinaryIO, games: Games, config: Config, scratch: Path) ->
             spools[name] = _ArraySpool(spool_file, dtype, shape)
         for name in _OFFSET_ARRAYS:
             spools[name].append([0])
-        for header, game in games:
-            for name, values in encoder.encode(header, game).items():
+        for shard, header, game in games:
+            for name, values in encoder.encode(shard, header, game).items():
                 if name in _OFFSET_ARRAYS:
                     values = spools[_OFFSET_ARRAYS[name]].rows + np.cumsum(values, dtype=np.int64)
                 spools[name].append(values)
@@ -93,6 +104,11 @@ class _GameEncoder:
             "run": ("S32", ()),
             "number": (np.int64, ()),
             "model": ("S64", ()),
+            "opening_turns": (np.int32, ()),
+            "has_baseline": (np.bool_, ()),
+            "node": ("S64", ()),
+            "stored_at": (np.float64, ()),
+            "imported": (np.bool_, ()),
             "swap": (np.bool_, ()),
             "winner": (np.int8, ()),
             "ranking": (np.int8, (config.players,)),
@@ -109,7 +125,7 @@ class _GameEncoder:
             **dict.fromkeys(_OFFSET_ARRAYS, (np.int64, ())),
         }
 
-    def encode(self, header: ShardHeader, game: GameRecord) -> dict[str, Any]:
+    def encode(self, shard: ShardView, header: ShardHeader, game: GameRecord) -> dict[str, Any]:
         """Return a game's rows. The offset arrays come first, and hold lengths instead."""
         rows, moves = game.rows, "\n".join(game.moves).encode()
         states = self._replayer.decisions(game, swap=header.swap).states
@@ -123,6 +139,11 @@ class _GameEncoder:
             "run": [header.run_id],
             "number": [game.number],
             "model": [header.source],
+            "opening_turns": [-1 if game.opening_turns is None else game.opening_turns],
+            "has_baseline": [has_baseline(game)],
+            "node": [shard.node.encode()],
+            "stored_at": [shard.at],
+            "imported": [shard.imported_from is not None],
             "swap": [header.swap],
             "winner": [game.winner],
             "ranking": [game.ranking],

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 
 from ringrift.base.arguments import convert_arguments
 from ringrift.train.base.artifacts import (
+    MAX_SEALED_BYTES,
     ArtifactError,
     SealError,
     read_artifact,
@@ -332,9 +333,12 @@ def summarize_games(games: Sequence[GameRecord]) -> GameStats | None:
 
 
 def _is_standard_selfplay(game: GameRecord) -> bool:
-    # A baseline opponent is listed as a player but records no decisions.
-    searching = {row.model for row in game.rows}
-    return game.opening_turns == 0 and len(searching) == len(game.models)
+    return game.opening_turns == 0 and not has_baseline(game)
+
+
+def has_baseline(game: GameRecord) -> bool:
+    """Return whether one of the game's players recorded no decisions, as a baseline does not."""
+    return len({row.model for row in game.rows}) != len(game.models)
 
 
 def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord]) -> ShardFile:
@@ -404,7 +408,9 @@ def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list
         RecordError: The file is unreadable, damaged or has an unsupported format version.
     """
     try:
-        _, packed = unseal("shard", read_artifact(path, sha256), _SUPPORTED_VERSIONS)
+        _, packed = unseal(
+            "shard", read_artifact(path, sha256, MAX_SEALED_BYTES), _SUPPORTED_VERSIONS
+        )
     except ArtifactError as error:
         raise RecordError(str(error)) from error
     except SealError as error:
@@ -421,7 +427,9 @@ def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list
 def read_game_sample(path: Path, limit: int) -> list[GameRecord]:
     """Decode up to `limit` evenly spaced games, or none if the shard is invalid."""
     try:
-        _, packed = unseal("shard", read_artifact(path), _SUPPORTED_VERSIONS)
+        _, packed = unseal(
+            "shard", read_artifact(path, None, MAX_SEALED_BYTES), _SUPPORTED_VERSIONS
+        )
         games = msgpack_decoder(_RawGamesBody).decode(packed).games
         sample = games[:: max(1, math.ceil(len(games) / limit))]
         return [_unpack_game(msgpack_decoder(PackedGame).decode(game)) for game in sample]
@@ -435,7 +443,9 @@ def read_metrics(path: Path) -> tuple[ShardQuality | None, GameStats | None]:
     Each is None if the shard predates it or is invalid; `read_shard` reports the error.
     """
     try:
-        _, packed = unseal("shard", read_artifact(path), _SUPPORTED_VERSIONS)
+        _, packed = unseal(
+            "shard", read_artifact(path, None, MAX_SEALED_BYTES), _SUPPORTED_VERSIONS
+        )
         body = msgpack_decoder(_MetricsOnlyBody).decode(packed)
     except ValueError:
         return None, None
@@ -454,7 +464,9 @@ def read_moves(path: Path, sha256: str) -> list[tuple[str, ...]]:
         RecordError: The file is unreadable or damaged.
     """
     try:
-        _, packed = unseal("shard", read_artifact(path, sha256), _SUPPORTED_VERSIONS)
+        _, packed = unseal(
+            "shard", read_artifact(path, sha256, MAX_SEALED_BYTES), _SUPPORTED_VERSIONS
+        )
         return [game.moves for game in msgpack_decoder(_MovesOnlyBody).decode(packed).games]
     except ValueError as error:
         raise RecordError(f"Cannot read shard {path}: {error}") from error

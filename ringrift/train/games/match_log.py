@@ -8,7 +8,7 @@ import msgspec
 
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import REASON, REASON_NAMES, Row, Tables
-from ringrift.engine.trace import RECORDED, Start, build_record
+from ringrift.engine.trace import RECORDED, RecordBuilder, Start
 from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.player import Player, Position
 from ringrift.wire.match_details import Endings, GameEnding, MoveTimes
@@ -67,12 +67,13 @@ class MatchLog:
             start = Start(format_state(self._tables, game.start), "opening")
             moves, _ = referee.format_moves(game.start, game.moves)
             seats = [lone if it == game.seat else others for it in range(self._tables.players)]
-            recorded = (RECORDED,) * len(seats)
-            record = build_record(start, list(moves), seats=recorded, seed=0, resigned=None)
-            del record["seed"], record["resigned"]
-            record["id"] = f"match-{lone[:12]}-{others[:12]}-{game.opening}-{game.seat + 1}"
-            record["policy"] = "match"
-            record["models"] = seats
+            labels = {
+                "id": f"match-{lone[:12]}-{others[:12]}-{game.opening}-{game.seat + 1}",
+                "policy": "match",
+                "seats": ",".join([RECORDED] * len(seats)),
+                "models": seats,
+            }
+            record = labels | RecordBuilder(start).build(list(moves))
             records.append(msgspec.Raw(msgspec.json.encode(record)))
         return tuple(records)
 

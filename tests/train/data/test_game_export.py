@@ -1,5 +1,7 @@
 """Games written as records and as NPZ arrays."""
 
+import dataclasses
+import io
 import json
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from ringrift.engine.state import new_state, tables_for
 from ringrift.train.data.game_export import write_arrays, write_records
 from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.data.shards import DecisionRow, GameRecord, ShardHeader
+from ringrift.wire.files import ShardView
 from tests.support.paths import ROOT
 
 ALL_CONFIGS = pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
@@ -30,6 +33,7 @@ HEADER = ShardHeader(
     cheap_considered=2,
     full_fraction=0.5,
 )
+SHARD = ShardView("", 1, "hex8_2p", "", 3, 0, None, "node-1", None, 1_700_000_000.5)
 
 
 def play_game(config: Config, number: int, choices: int | None, turns: int = 10**6) -> GameRecord:
@@ -56,7 +60,7 @@ def play_game(config: Config, number: int, choices: int | None, turns: int = 10*
 def test_record_loads_as_a_saved_game(config: Config, tmp_path: Path) -> None:
     game, path = play_game(config, 7, None, turns=4), tmp_path / "games.jsonl"
     with path.open("wb") as file:
-        write_records(file, [(replace(HEADER, config=config.name), game)])
+        write_records(file, [(SHARD, replace(HEADER, config=config.name), game)])
     record = json.loads(path.read_text())
     assert (record["board"], record["players"]) == (config.board, config.players)
     assert (record["run"], record["number"]) == (HEADER.run_id, 7)
@@ -66,7 +70,7 @@ def test_record_loads_as_a_saved_game(config: Config, tmp_path: Path) -> None:
 def export_arrays(config: Config, games: list[GameRecord], directory: Path) -> dict:
     header = replace(HEADER, config=config.name)
     with (directory / "games.npz").open("wb") as file:
-        write_arrays(file, [(header, game) for game in games], config, directory)
+        write_arrays(file, [(SHARD, header, game) for game in games], config, directory)
     with np.load(directory / "games.npz", allow_pickle=False) as arrays:
         return dict(arrays)
 
@@ -82,6 +86,31 @@ def test_arrays_hold_the_game_and_its_network_inputs(config: Config, tmp_path: P
     assert np.array_equal(arrays["planes"], [planes.astype(np.float16)])
     assert arrays["ranking"].tolist() == [list(game.ranking)]
     assert arrays["moves"].tobytes().decode().split("\n") == list(game.moves)
+
+
+def test_both_formats_carry_each_games_origin(tmp_path: Path) -> None:
+    config = Config.parse("hex8_2p")
+    game = play_game(config, 0, 2)
+    games = [
+        dataclasses.replace(game, opening_turns=3),
+        dataclasses.replace(game, opening_turns=0, models=("untrained", "random-1")),
+        game,
+    ]
+    file = io.BytesIO()
+    write_records(file, [(SHARD, HEADER, each) for each in games])
+    records = [json.loads(line) for line in file.getvalue().splitlines()]
+    arrays = export_arrays(config, games, tmp_path)
+    assert [record["opening_turns"] for record in records] == [3, 0, None]
+    assert arrays["opening_turns"].tolist() == [3, 0, -1]
+    assert [record["has_baseline"] for record in records] == [False, True, False]
+    assert arrays["has_baseline"].tolist() == [False, True, False]
+    origin = ("untrained", "node-1", SHARD.at)
+    assert (records[0]["model"], records[0]["node"], records[0]["stored_at"]) == origin
+    assert (
+        arrays["model"][0].decode(),
+        arrays["node"][0].decode(),
+        arrays["stored_at"][0],
+    ) == origin
 
 
 def test_offsets_delimit_games_decisions_and_choices(tmp_path: Path) -> None:
