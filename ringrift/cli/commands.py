@@ -109,6 +109,7 @@ COMMAND_GROUPS: Final = {
             "match", "match:match", "Evaluate a model against baselines, models or a move server."
         ),
         Command("results", "results:app", "Summarize or verify saved match results."),
+        Command("curves", "curves:curves", "Write learning curves for TensorBoard."),
         Command("engine", "engine:app", "Verify or benchmark the game engine, or show a position."),
         Command("sim", "sim:sim", "Simulate clusters with injected faults and check invariants."),
     ),

@@ -41,6 +41,8 @@ class ShardView(View, frozen=True):
         node: The node that registered the shard.
         imported_from: The source of an import.
         at: When the shard was registered, in Unix seconds.
+        seat_wins: Each seat's wins in its games from the standard start, if known.
+        victories: Its games by victory type, if known.
     """
 
     sha256: str
@@ -53,6 +55,8 @@ class ShardView(View, frozen=True):
     node: str
     imported_from: str | None
     at: float
+    seat_wins: tuple[int, ...] | None = None
+    victories: dict[str, int] | None = None
 
 
 class ShardsView(View, frozen=True):
@@ -61,7 +65,9 @@ class ShardsView(View, frozen=True):
     Attributes:
         shards: Up to 1,000 shards, newest first. A page may be empty even if more pages follow.
         cursor: The value of `before` for the next page, or None on the last page.
+        games: The total games of each selected configuration, including retired ones.
     """
 
     shards: tuple[ShardView, ...]
     cursor: str | None
+    games: dict[str, int] = {}  # noqa: RUF012 - msgspec copies it

@@ -9,6 +9,7 @@ from itertools import islice
 from ringrift.cluster.state.shards import Shard
 from ringrift.cluster.state.state import ClusterState
 from ringrift.wire.files import MAX_LISTED_SHARDS, ShardQuery, ShardsView, ShardView
+from ringrift.wire.job import VICTORY_TYPES
 
 MODEL_PATTERN = re.compile(r"[0-9a-f]{4,64}")
 CURSOR_PATTERN = re.compile(r"[0-9]{1,18}-[0-9a-f]{64}")
@@ -21,7 +22,8 @@ def list_shards(state: ClusterState, query: ShardQuery) -> ShardsView:
     page = list(islice(heapq.merge(*listings, key=_sort_key, reverse=True), MAX_LISTED_SHARDS))
     matching = (shard for shard in page if shard.facts.source.startswith(query.model or ""))
     cursor = "{}-{}".format(*_sort_key(page[-1])) if len(page) == MAX_LISTED_SHARDS else None
-    return ShardsView(shards=tuple(map(_build_view, matching)), cursor=cursor)
+    games = {config: state.shards.totals_for(config).games for config in configs}
+    return ShardsView(shards=tuple(map(_build_view, matching)), cursor=cursor, games=games)
 
 
 def _list_older(state: ClusterState, config: str, cursor: str | None) -> Iterator[Shard]:
@@ -38,6 +40,7 @@ def _sort_key(shard: Shard) -> tuple[int, str]:
 
 def _build_view(shard: Shard) -> ShardView:
     facts = shard.facts
+    stats = facts.stats or None
     return ShardView(
         sha256=facts.sha256,
         bytes=facts.bytes,
@@ -49,4 +52,6 @@ def _build_view(shard: Shard) -> ShardView:
         node=shard.maker,
         imported_from=shard.imported_from or None,
         at=shard.at_ms / 1000,
+        seat_wins=stats and stats.seat_wins,
+        victories=stats and dict(zip(VICTORY_TYPES, stats.victories, strict=False)),
     )

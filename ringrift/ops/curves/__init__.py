@@ -1,0 +1,1 @@
+"""`ringrift curves`: write the curves of runs or of a cluster for TensorBoard."""
