@@ -60,6 +60,7 @@ def build_parser() -> "cyclopts.App":
         help=DESCRIPTION,
         version=format_version,
         config=expand_paths,
+        default_parameter=cyclopts.Parameter(negative_iterable=""),
         help_format="plaintext",  # Parsing Markdown would double the startup time.
     )
     for command in COMMANDS:
@@ -146,6 +147,7 @@ def main() -> None:
             # In a command group, the parser would print its own version instead.
             print(format_version(), flush=True)
         else:
+            from ringrift.cli.shared.help_pages import prepare_help
             from ringrift.cli.shared.streams import filter_echoed_input
             from ringrift.cli.shared.unknown_commands import reject_unknown_command
             from ringrift.cli.shared.unknown_options import reject_unknown_options
@@ -163,6 +165,7 @@ def main() -> None:
                 parser = build_parser()
                 reject_unknown_command(parser, sys.argv[1:])
                 reject_unknown_options(parser, sys.argv[1:])
+                prepare_help(parser, sys.argv[1:])
                 parser(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None

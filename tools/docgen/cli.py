@@ -2,13 +2,13 @@
 
 import inspect
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 
 from cyclopts import App, Argument
 
 from ringrift.cli.commands import COMMAND_GROUPS
 from ringrift.cli.main import build_parser
+from ringrift.cli.shared.help_pages import find_examples, list_arguments, list_subcommands
 from tools.docgen.markdown import (
     fill_template,
     format_names,
@@ -25,7 +25,7 @@ Row = tuple[str, str]
 def render_page() -> str:
     """Return the contents of cli.md."""
     parser = build_parser()
-    status_options = map(_describe_argument, _list_arguments(parser["status"]))
+    status_options = map(_describe_argument, list_arguments(parser["status"]))
     common = [row for row in status_options if row[0] in COMMON_OPTIONS]
     index: list[Row] = []
     sections: list[str] = []
@@ -42,45 +42,24 @@ def render_page() -> str:
     )
 
 
-def _find_examples(app: App, name: str, parser: App) -> list[str]:
-    """Return a command's examples, which are lines of its module's docstring."""
-    module = inspect.getmodule(app.default_command)
-    assert module is not None
-    examples = [
-        line
-        for line in re.findall(r"^ringrift .*", module.__doc__ or "", re.MULTILINE)
-        if " ".join(parser.parse_commands(shlex.split(line, comments=True)[1:])[0]) == name
-    ]
-    if not examples:
-        raise ValueError(
-            f"Add an example of `ringrift {name}` to the docstring of {module.__file__}"
-        )
-    return examples
-
-
 def _render_command(app: App, name: str, parser: App, common: Sequence[Row]) -> Iterator[str]:
     """Yield the Markdown blocks for a command and its subcommands."""
     yield f"{'####' if ' ' in name else '###'} `{name}`"
     yield _format_help(app.help)
     if app.default_command is not None:
-        yield "\n".join(["```sh", *_find_examples(app, name, parser), "```"])
-        rows = list(map(_describe_argument, _list_arguments(app)))
+        if not (examples := find_examples(app, name, parser)):
+            raise ValueError(f"Add an example of `ringrift {name}` to its module's docstring")
+        yield "\n".join(["```sh", *examples, "```"])
+        rows = list(map(_describe_argument, list_arguments(app)))
         yield format_table(HEADER, (row for row in rows if row not in common))
         if shared := [row[0] for row in rows if row in common]:
             yield f"[Common options](#common-options): {', '.join(shared)}."
-    for child in app:
-        if not child.startswith("-") and app[child].show:
-            yield from _render_command(app[child], f"{name} {child}", parser, common)
-
-
-def _list_arguments(app: App) -> list[Argument]:
-    arguments = app.assemble_argument_collection(parse_docstring=True)
-    return [argument for argument in arguments if argument.show]
+    for child in list_subcommands(app):
+        yield from _render_command(app[child], f"{name} {child}", parser, common)
 
 
 def _describe_argument(argument: Argument) -> Row:
-    # The parser adds an `--empty-` form to every list option.
-    names = [name for name in argument.names if not name.startswith("--empty-")]
+    names = list(argument.names)
     default = argument.field_info.default
     if argument.is_var_positional():
         names[0] += "..."
