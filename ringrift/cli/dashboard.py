@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
+from ringrift.base.file_names import require_matching_name
 from ringrift.cli.shared.options import flag
 from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
@@ -61,6 +62,8 @@ def tui(
     is_dumb = os.environ.get("TERM") == "dumb"
     if is_interactive and not is_dumb and not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise UserError("The dashboard needs a terminal; use --once for one frame of text.")
+    if screenshot is not None:
+        require_matching_name(screenshot, ".svg")
     if screenshot is not None and not screenshot.parent.is_dir():
         raise UserError(f"--screenshot {screenshot}: directory {screenshot.parent} does not exist.")
     if target.url is None:

@@ -5,6 +5,7 @@ ringrift match --model hex8_2p:champion --against 3
 ringrift match --model latest --against builtin --move-ms 5 --sequential 20
 """
 
+import os
 from pathlib import Path
 from typing import Annotated
 
@@ -24,7 +25,6 @@ def match(
             help="Opponent: a baseline such as random-1 or heuristic-2, a model as for --model, or "
             "a move server's URL. Repeatable.",
             show_choices=False,
-            negative_iterable="",
         ),
     ],
     config: Annotated[
@@ -78,7 +78,10 @@ def match(
     --openings to extend it.
     """
     from ringrift.ops.matches.workflow import MatchRequest, play_matches
+    from ringrift.settings.variables import explain_unused_variables
 
+    if unused := explain_unused_variables(os.environ, "match"):
+        Console().warn(unused)
     request = MatchRequest(
         model=model,
         against=against,

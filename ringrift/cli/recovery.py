@@ -14,6 +14,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.base.errors import UserError
+from ringrift.base.file_names import require_matching_name
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, json_result, print_json, warn
 from ringrift.cli.shared.paths import parse_destination
@@ -53,6 +54,7 @@ def save(
     from ringrift.node.lifecycle import backup
     from ringrift.ops.recovery import explain_storage_errors
 
+    require_matching_name(file, ".snap", ".state")
     with explain_storage_errors(), open_client(target) as client:
         if not isinstance(client.address, Path):
             raise UserError(

@@ -9,7 +9,6 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.base.errors import as_user_error
 from ringrift.cli.shared.options import AsJson
 from ringrift.cli.shared.output import Console, json_result, print_json
 
@@ -46,18 +45,19 @@ def summarize(
     ],
     *,
     anchor: Annotated[
-        str, Parameter(help="Baseline whose rating is fixed in every game configuration.")
-    ] = "heuristic-2",
+        str | None,
+        Parameter(
+            help="Baseline whose rating is fixed in every game configuration. Default: heuristic-2."
+        ),
+    ] = None,
     anchor_elo: Annotated[float, Parameter(help="Elo rating of the anchor.")] = 1200.0,
     as_json: AsJson = False,
 ) -> None:
     """Compute statistics from a directory's raw matches and write its summary.json."""
-    from ringrift.stats.results import SUMMARY, read_folder, write_summary
-    from ringrift.stats.results import summarise as build_summary
+    from ringrift.ops.results import summarize_folder
+    from ringrift.stats.results import SUMMARY
 
-    with as_user_error(OSError, ValueError):
-        summary = build_summary(read_folder(folder), anchor, anchor_elo)
-        write_summary(folder / SUMMARY, summary)
+    summary = summarize_folder(folder, anchor, anchor_elo, Console())
     if as_json:
         print_json({"file": str(folder / SUMMARY), "summary": summary})
     else:

@@ -4,6 +4,7 @@ ringrift selfplay --games 100 --out games
 """
 
 import hashlib
+import os
 import secrets
 import tempfile
 import threading
@@ -61,8 +62,8 @@ def selfplay(
         str | None, Parameter(help="Baseline that takes one seat in some games.")
     ] = None,
     opponent_share: Annotated[
-        float, Parameter(help="Fraction of games that include --opponent.")
-    ] = 0.1,
+        float | None, Parameter(help="Fraction of games that include --opponent. Default: 0.1.")
+    ] = None,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
@@ -71,12 +72,19 @@ def selfplay(
     Ctrl-C or SIGTERM saves both finished and unfinished games; run it again with the same --out to
     resume. The first run compiles the game engine, which takes up to two minutes.
     """
+    from ringrift.settings.variables import explain_unused_variables
     from ringrift.train.base.process import limit_cpu_usage
 
     if (games is None) == (minutes is None):
         raise UserError("Specify either --games N or --minutes M.")
     if minutes is not None and not 0 < minutes <= 1_000_000:
         raise UserError(f"--minutes must be above 0 and at most 1,000,000, got {minutes:g}.")
+    if opponent is None and opponent_share is not None:
+        raise UserError("--opponent-share needs --opponent.")
+    if opponent_share is None:
+        opponent_share = 0.0 if opponent is None else 0.1
+    if unused := explain_unused_variables(os.environ, "selfplay"):
+        Console().warn(unused)
     limit_cpu_usage(threads=1)
     seed = secrets.randbits(31) if seed is None else seed
     options: dict[str, object] = {
@@ -87,7 +95,7 @@ def selfplay(
         "cheap_simulations": max(2, simulations // 4),
         "cheap_considered": min(8, max(2, simulations // 4)),
         "opponent": opponent,
-        "opponent_share": 0.0 if opponent is None else opponent_share,
+        "opponent_share": opponent_share,
     }
     if model is None:
         weights = None

@@ -139,7 +139,7 @@ class Game:
             EngineError: The position is invalid or a rule parameter is out of range.
         """
         tables, row = parse_state(
-            state,
+            state.strip(),
             rings_per_player=rings_per_player,
             victory_threshold=victory_threshold,
             lps_rounds=lps_rounds,

@@ -85,6 +85,14 @@ def list_variable_warnings(env: Mapping[str, str]) -> list[str]:
     return [printable(warning) for warning in warnings]
 
 
+def explain_unused_variables(env: Mapping[str, str], command: str) -> str | None:
+    """Return a warning if training settings are set for a command that takes only options."""
+    names = [name for name in sorted(env) if SETTINGS.get(name, ("",))[0] == "pipeline"]
+    if not names:
+        return None
+    return f"Ignoring {', '.join(names)}, because `ringrift {command}` takes only its options."
+
+
 def _find_unknown_names(env: Mapping[str, str]) -> list[str]:
     return [
         name

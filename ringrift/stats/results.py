@@ -21,6 +21,7 @@ import msgspec
 from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.text import json_lines, open_text, read_text
 from ringrift.base.versions import explain_unreadable
+from ringrift.base.walking import walk_files
 from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
 from ringrift.engine.config import Config
 from ringrift.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
@@ -332,6 +333,21 @@ def read_raw(path: Path) -> list[RawMatch]:
     return matches
 
 
+def list_files(folder: Path) -> list[Path]:
+    """Return the files below a directory, also through links. Raises `ResultsError`."""
+
+    def fail(error: OSError) -> None:
+        if isinstance(error, NotADirectoryError):
+            raise ResultsError(f"{folder} is a file. Pass its directory, {folder.parent}.")
+        raise ResultsError(f"{error.filename} cannot be read ({error.strerror}).")
+
+    files = sorted(walk_files(folder, fail, hidden=True))
+    for path in files:
+        if path.is_symlink() and not path.exists():
+            raise ResultsError(f"{path} is a broken link, and may be a run. Repair or remove it.")
+    return files
+
+
 def read_folder(folder: Path) -> dict[str, list[RawMatch]]:
     """Read all results files under a directory.
 
@@ -344,7 +360,7 @@ def read_folder(folder: Path) -> dict[str, list[RawMatch]]:
     Raises:
         ResultsError: There are no results files, or one is invalid.
     """
-    found = sorted(p for p in folder.rglob("*") if p.name.lower().endswith(_RAW))
+    found = [path for path in list_files(folder) if path.name.lower().endswith(_RAW)]
     files = {str(path.relative_to(folder)): read_raw(path) for path in found}
     if not files:
         raise ResultsError(f"{folder} contains no raw matches (matches.jsonl or *.matches.jsonl).")

@@ -38,6 +38,7 @@ from ringrift.train.runner.importer import (
     ImportFileError,
     UnfinishedWorkError,
     check_optimizer,
+    decompress_artifact,
     inspect_file,
     order_for_import,
 )
@@ -85,6 +86,7 @@ class ImportRun:
         self._ignored: dict[Path, None] = {}
         self._earlier_labels = set[str]() if importer is None else importer.list_labels()
         self._restored: dict[Path, Path] = {}
+        self._archive_shards: dict[Path, Path] = {}
         self._counts: list[GameCounts] = []
         self._reporter = reporter
         self._imported = self._skipped = self.exit_code = 0
@@ -103,15 +105,16 @@ class ImportRun:
         with tempfile.TemporaryDirectory() as scratch:
             ordered, orphans = order_for_import(self._validate(Path(scratch)))
             for state in orphans:
+                given = self._restored.get(state.path, state.path)
                 self._skip(
-                    state.path,
-                    f"{state.path} is the optimizer state of model {state.network[:12]}. "
+                    given,
+                    f"{given} is the optimizer state of model {state.network[:12]}. "
                     "Import the two files together.",
                 )
             for found in ordered:
                 self._submit(found)
-        if self._game_files:
-            self._import_game_files()
+            if self._game_files:
+                self._import_game_files()
         return self._finish()
 
     def _scan(self, directory: Path) -> None:
@@ -154,12 +157,12 @@ class ImportRun:
                 if (file_format := detect_format(path)) is not None:
                     self._game_files[path] = file_format
                     continue
-                found = inspect_file(self._restore_export(path, scratch))
+                found = inspect_file(self._restore_original(path, scratch))
             except UnfinishedWorkError as error:
-                self._skip(path, str(error))
+                self._skip(path, self._use_given_names(str(error)))
             except (ImportFileError, SourceError) as error:
                 if self._origins[path].explicit or os.path.lexists(path):
-                    self._report_error(str(error))
+                    self._report_error(self._use_given_names(str(error)))
                 else:
                     self._skip(path, f"{path} was deleted during the import.")
             else:
@@ -167,21 +170,27 @@ class ImportRun:
                     self._report_skipped(f"{path} is the same as {seen[found.sha256]}.")
                 elif isinstance(found, ImportedShard) and found.is_archive:
                     self._game_files[path] = None
+                    self._archive_shards[path] = found.path
                 else:
                     yield found
 
-    def _restore_export(self, path: Path, scratch: Path) -> Path:
-        """Return the original file of an exported model, and any other file unchanged."""
+    def _restore_original(self, path: Path, scratch: Path) -> Path:
+        """Return a file without gzip compression and without a model's export metadata."""
         try:
-            with path.open("rb") as file:
-                if file.read(9)[4:] != b"\0\0\0\0{":  # not a safetensors file
-                    return path
-            original = restore_original(path, scratch)
+            original = decompress_artifact(path, scratch)
+            with original.open("rb") as file:
+                if file.read(9)[4:] == b"\0\0\0\0{":  # a safetensors file
+                    original = restore_original(original, scratch)
         except (HeaderError, OSError) as error:
             message = f"{path} is not a usable ringrift model ({error})."
             raise ImportFileError(explain_unreadable(path, error, message)) from error
         self._restored.setdefault(original, path)
         return original
+
+    def _use_given_names(self, message: str) -> str:
+        for original, given in self._restored.items():
+            message = message.replace(str(original), str(given))
+        return message
 
     def _submit(self, found: ImportedShard | ImportedModel) -> None:
         """Import a shard or a model and report the outcome."""
@@ -249,7 +258,7 @@ class ImportRun:
         self._counts.append(counts)
         try:
             if file_format is None:
-                games.add_shard(path, source, counts)
+                games.add_shard(self._archive_shards[path], source, counts)
             else:
                 games.add_file(path, file_format, source, counts)
         except UnrelatedFileError as error:

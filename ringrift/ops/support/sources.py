@@ -14,6 +14,7 @@ from importlib import metadata
 from pathlib import Path
 
 from ringrift.base.bounded import MIB, open_bounded
+from ringrift.base.file_names import require_matching_name
 from ringrift.base.limits import detect_machine_memory
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.writing import PRIVATE
@@ -56,6 +57,7 @@ def write_support_archive(
     now = datetime.now(UTC)
     name = f"ringrift-debug-{now:%Y%m%dT%H%M%SZ}"
     path = choose_output_path(out, f"{name}.tar.gz")
+    require_matching_name(path, ".tar.gz", ".tgz")
     try:
         client = connection.connect()
     except NotRunningError:  # The archive is most needed then.

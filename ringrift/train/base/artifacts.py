@@ -69,7 +69,9 @@ def _write_and_hash(file: BinaryIO, write: Callable[[BinaryIO], object]) -> tupl
     return hashlib.file_digest(cast(io.BufferedRandom, file), "sha256").hexdigest(), size
 
 
-def read_artifact(path: Path, sha256: str | None = None) -> bytes:
+def read_artifact(
+    path: Path, sha256: str | None = None, max_bytes: int = MAX_ARTIFACT_BYTES
+) -> bytes:
     """Return a file's contents, verifying `sha256` if given.
 
     An exported model also matches the hash of the model that it was exported from.
@@ -78,7 +80,7 @@ def read_artifact(path: Path, sha256: str | None = None) -> bytes:
         ArtifactError: The file is missing, unreadable or does not match the hash.
     """
     try:
-        content = read_bounded(path, MAX_ARTIFACT_BYTES)
+        content = read_bounded(path, max_bytes)
     except OSError as error:
         raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
     if sha256 is None or hashlib.sha256(content).hexdigest() == sha256:

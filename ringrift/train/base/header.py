@@ -18,6 +18,11 @@ EXPORT_KEY: Final = "ringrift.export"
 
 _METADATA_START = re.compile(rb'"__metadata__"\s*:\s*\{')
 _EXPORT_ENTRY = re.compile(rb'"ringrift\.export":"(?:[^"\\]|\\.)*+" *,')
+_OTHER_CONTENTS = {
+    b"version ": "it is a Git LFS pointer; run `git lfs pull`",
+    b"\x1f\x8b\x08": "it is compressed; run `gunzip`",
+}
+"""The causes of common mistakes, by the start of the file."""
 
 
 class HeaderError(ValueError):
@@ -36,7 +41,11 @@ def read_header(file: BinaryIO) -> dict[str, Any]:
     """
     size = file.seek(0, os.SEEK_END)
     file.seek(0)
-    length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
+    start = file.read(_LENGTH_BYTES)
+    for signature, cause in _OTHER_CONTENTS.items():
+        if start.startswith(signature) and int.from_bytes(start, "little") > size:
+            raise HeaderError(cause)
+    length = int.from_bytes(start, "little")
     try:
         header = convert(json.loads(file.read(min(length, MAX_HEADER_BYTES))), dict[str, Any])
         tensors = [convert(header[name], _Tensor) for name in header.keys() - {"__metadata__"}]

@@ -2,8 +2,10 @@
 
 import hashlib
 import json
+import os
 import re
 import shlex
+import tempfile
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -11,11 +13,13 @@ from typing import Any
 
 import numpy as np
 
-from ringrift.base.bounded import open_bounded, too_large_error
+from ringrift.base.bounded import MIB, open_bounded, too_large_error
 from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
 from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
+from ringrift.train.data.archive.entries import open_decompressed
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard
+from ringrift.train.onnx.signature import explain_onnx_limits, is_onnx_name
 from ringrift.wire.archive import is_archive_run
 
 MOST_HEADER_BYTES = MAX_HEADER_BYTES  # alias kept for backward compatibility
@@ -71,6 +75,8 @@ def inspect_file(path: Path) -> ImportedFile:
     Raises:
         ImportFileError: The file cannot be imported.
     """
+    if is_onnx_name(path.name):
+        raise ImportFileError(explain_onnx_limits(path))
     try:
         with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
             magic, status = file.read(8), path.stat()
@@ -100,6 +106,27 @@ def inspect_file(path: Path) -> ImportedFile:
     if "facts" in header:
         return _inspect_optimizer(path, sha256)
     return _inspect_model(path, sha256, written_ms, header)
+
+
+def decompress_artifact(path: Path, scratch: Path) -> Path:
+    """Return a gzip file's content as a file below `scratch`, and any other file unchanged.
+
+    Raises:
+        SourceError: The file cannot be read or is too large, or `scratch` is full.
+    """
+    with open_decompressed(path) as (content, file):
+        if content is file:
+            return path
+        # The name may hold the hash of the content, and the time orders the shards.
+        plain = Path(tempfile.mkdtemp(dir=scratch), path.name.removesuffix(".gz") or path.name)
+        with plain.open("wb") as out:
+            while chunk := content.read(MIB):
+                out.write(chunk)
+                if out.tell() > MAX_ARTIFACT_BYTES:
+                    raise too_large_error(MAX_ARTIFACT_BYTES)
+        status = path.stat()
+        os.utime(plain, ns=(status.st_atime_ns, status.st_mtime_ns))
+    return plain
 
 
 def check_optimizer(model: ImportedModel) -> None:

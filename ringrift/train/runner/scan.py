@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from ringrift.base.walking import walk_files
 from ringrift.train.base.artifacts import hash_in_name
 
 _SUFFIXES = (".shard", ".safetensors", ".state")
@@ -14,7 +15,7 @@ def find_artifacts(directory: Path, on_error: Callable[[OSError], None]) -> Iter
 
     Files are selected by name so that a damaged one is reported instead of skipped.
     """
-    return filter(_is_artifact, _walk(directory, on_error, lambda folder: True))
+    return filter(_is_artifact, walk_files(directory, on_error))
 
 
 def find_other_files(directory: Path, on_error: Callable[[OSError], None]) -> Iterator[Path]:
@@ -22,30 +23,15 @@ def find_other_files(directory: Path, on_error: Callable[[OSError], None]) -> It
 
     Data directories are left out, because their logs and databases never hold games.
     """
-    files = _walk(directory, on_error, lambda folder: not _is_data_directory(folder))
+    files = walk_files(directory, on_error, lambda folder: not _is_data_directory(folder))
     return (path for path in files if not _is_artifact(path) and os.path.isfile(path))  # noqa: PTH113
 
 
 def _is_artifact(path: Path) -> bool:
-    return path.suffix.lower() in _SUFFIXES or hash_in_name(path) == path.name
+    return (
+        path.name.lower().removesuffix(".gz").endswith(_SUFFIXES) or hash_in_name(path) == path.name
+    )
 
 
 def _is_data_directory(folder: Path) -> bool:
     return os.access(folder / "identity.json", os.F_OK) and os.access(folder / "blobs", os.F_OK)
-
-
-def _walk(
-    directory: Path, on_error: Callable[[OSError], None], include: Callable[[Path], bool]
-) -> Iterator[Path]:
-    """Yield the files in the included folders, sorted by name.
-
-    Hidden entries are ignored. Links are followed, because `blobs/` may be on another disk.
-    """
-    visited: set[Path] = set()
-    for parent, folders, names in os.walk(directory, onerror=on_error, followlinks=True):
-        if (resolved := Path(parent).resolve()) in visited or not include(resolved):
-            folders.clear()
-            continue
-        visited.add(resolved)
-        folders[:] = sorted(name for name in folders if not name.startswith("."))
-        yield from (Path(parent, name) for name in sorted(names) if not name.startswith("."))

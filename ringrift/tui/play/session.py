@@ -9,6 +9,8 @@ from typing import Literal
 
 import msgspec
 
+from ringrift.base.errors import UserError
+from ringrift.base.file_names import require_matching_name
 from ringrift.base.format import format_duration
 from ringrift.base.paths import expand_home
 from ringrift.base.text import normalize_input
@@ -433,6 +435,7 @@ class Session:
         moves = list(self.moves)
         try:
             path = Path(expand_home(name))
+            require_matching_name(path, ".jsonl", ".json", ".gz")
             # Overwrite only files that this session loaded or saved, so a typo cannot destroy data.
             if path.exists() and path.resolve() not in self.own_files:
                 return f"Cannot save: {path} already exists. Choose another name."
@@ -445,7 +448,7 @@ class Session:
             )
             record[SETTINGS_FIELD] = msgspec.to_builtins(self.settings)
             save_record(path, record)
-        except (OSError, ValueError, RuntimeError) as error:
+        except (OSError, ValueError, RuntimeError, UserError) as error:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
         self.own_files.add(path.resolve())
         self.current_file = path
