@@ -116,9 +116,7 @@ class Cluster:
         result = run_job(job, JobContext(time.monotonic, lines.append, lambda: False)).result
         written = [line for line in lines if isinstance(line, ShardWritten)]
         games = sum(line.games for line in written)
-        checks = ResultContext(
-            out_dir=context.out_dir, features=Features(NEWEST), registered_games=games
-        )
+        checks = ResultContext(out_dir=context.out_dir, registered_games=games)
         outcome = handler.build_outcome(job, result, checks)
         for file in (*written, *handler.list_outputs(result)):
             self.blobs.add(Path(file.path), file.sha256, file.bytes)

@@ -15,7 +15,7 @@ class CacheError(UserError, ValueError):
 
 
 def cache_directory() -> Path:
-    """Return `XDG_CACHE_HOME` or `~/.cache`. Raises `CacheError` unless ringrift can write there."""
+    """Return `XDG_CACHE_HOME` or `~/.cache`. Raises `CacheError` if it is not writable."""
     # Unlike `Path.home`, this does not raise for a user without a home directory.
     default = Path(os.path.expanduser("~/.cache"))  # noqa: PTH111
     directory = find_xdg_directory(CACHE_HOME_VARIABLE) or default

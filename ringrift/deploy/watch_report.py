@@ -7,7 +7,6 @@ from typing import Final
 
 import msgspec
 
-from ringrift.cluster.state.features import Features
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.host import HostError, find_cluster_status
 from ringrift.wire.actions import MAX_RECORD_CHARS, RecordAction
@@ -72,11 +71,6 @@ class WatchReporter:
     def _flush_actions(self, fleet: Fleet) -> None:
         if not self._actions or (view := find_cluster_status(fleet.observe())) is None:
             return
-        features = Features(view[1].active_format or 1)
-        if not features.recorded_actions:
-            raise HostError(
-                f"the audit log needs {features.describe_missing(Features.recorded_actions)}"
-            )
         while self._actions:
             fleet.act(view[0], RecordAction(text=self._actions[0]))
             self._actions.popleft()

@@ -25,7 +25,6 @@ from ringrift.cluster.pipeline.training.training_jobs import schedule_training
 from ringrift.cluster.state.commands import Command
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.placement import ReplicaPlacement
-from ringrift.node.raft import autopilot
 from ringrift.settings.schema import PipelineSettings, Settings
 from ringrift.wire.views import ModelsView
 from ringrift.wire.work_kinds import Kind
@@ -103,7 +102,7 @@ def create_lease_table(settings: Settings) -> LeaseTable:
 def build_controllers(
     settings: Settings, leases: LeaseTable, rng: random.Random
 ) -> list[Controller]:
-    """Return every controller, in start order. Other nodes must not be able to predict `rng`."""
+    """Return the controllers in start order. Other nodes must not be able to predict `rng`."""
     fast, slow = settings.node.control_interval_s, settings.node.eviction_interval_s
     populator, member_expiry, turns = (
         SelfplayScheduler(),
@@ -227,11 +226,5 @@ def build_controllers(
             lambda ctx: expiry.expire_tokens(ctx.state, ctx.now_ms),
         ),
         Controller(departures.NAME, "member expiry", fast, expire_members),
-        Controller(
-            autopilot.NAME,
-            "state format upgrade",
-            slow,
-            lambda ctx: autopilot.plan_format_upgrade(ctx.state, ctx.unreachable()),
-        ),
         Controller("eviction", "finished work cleanup", slow, archive_work),
     ]

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Literal
 
-from ringrift.cluster.state.formats import NEWEST, UPGRADE_SOURCES
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from ringrift.node.raft.ready import Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage, bootstrap_storage
 from ringrift.sim.checkers.history import CLUSTER, Violation, wrap_unexpected_error
@@ -88,9 +88,8 @@ def build_seed_result(
 
 
 def choose_first_format(seed: int) -> int:
-    """Return the state format in which a seed starts. Some take the released formats in turn."""
-    turn, position = divmod(seed, SEEDS_PER_UPGRADE)
-    return UPGRADE_SOURCES[turn % len(UPGRADE_SOURCES)] if position == 1 else NEWEST
+    """Return the state format in which a seed starts. Some upgrade from the previous release."""
+    return MIN_WORKING_FORMAT if seed % SEEDS_PER_UPGRADE == 1 else NEWEST
 
 
 class Simulation:
@@ -165,8 +164,14 @@ class Simulation:
             self._start_upgrader()
 
     def _bootstrap_voter(self, machine: Machine) -> None:
-        """Write a log that activates the first format, so that no fault can postpone it."""
-        bootstrap_storage(machine.disk, CLUSTER_ID, machine.name, self._initial_voters)
+        """Write a log that registers the machines, so that no fault can postpone that."""
+        bootstrap_storage(
+            machine.disk,
+            CLUSTER_ID,
+            machine.name,
+            self._initial_voters,
+            state_format=self._first_format,
+        )
         storage, recovered = Storage.recover(machine.disk, CLUSTER_ID, machine.name)
         setup = build_setup_entries(tuple(self.machines), self._first_format, recovered.entries[-1])
         storage.write(Ready(1, entries=setup))

@@ -263,11 +263,10 @@ class Upgrader:
 
 
 def build_setup_entries(nodes: Sequence[str], state_format: int, after: Entry) -> tuple[Entry, ...]:
-    """Return the entries that register the machines as members and activate a state format."""
+    """Return the entries that register the machines as members that support `state_format`."""
     commands: list[c.Command] = [c.OpenSession(owner="setup", boot=1)]
     for node in nodes:
         commands += [*_make_admission(node), _make_join(node, 1, state_format)]
-    commands.append(c.RaiseFormat(format=state_format, by="setup"))
     session = after.index + 1
     return tuple(
         Entry(session + seq, after.term, 0, session if seq else NO_SESSION, seq, encoded)

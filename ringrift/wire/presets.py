@@ -22,13 +22,9 @@ TRUNKS: Final[dict[Preset, str]] = {
 
 GROWTH_STEPS: Final[tuple[Preset, ...]] = ("scout", "scout32", "scout48", "scout64")
 """The sizes through which the served network grows. Each can copy the previous one's weights."""
-INTERMEDIATE_PRESETS: Final[frozenset[Preset]] = frozenset({"scout32", "scout48"})
-"""Presets that nodes before state format 18 cannot decode."""
 LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset(GROWTH_STEPS)
 CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "tiny64"})
 """Presets that are too small to benefit from a GPU."""
-LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
-"""Boards that have lookahead features since state format 9. The others need format 12."""
 LOOKAHEAD_TRUNKS: Final[dict[Preset, str]] = {
     **{preset: f"{TRUNKS[preset]}, outlook" for preset in ("v2", "v3", "v4", "v5")},
     "v5-heavy": TRUNKS["v5-heavy"],

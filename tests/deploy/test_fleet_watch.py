@@ -138,17 +138,6 @@ def test_commit_that_the_hosts_run_is_not_rolled_out_again(site: Site) -> None:
     assert (site.run(), site.world.restarts) == (set(), [])
 
 
-def test_actions_wait_for_a_format_with_an_audit_command(site: Site) -> None:
-    world = site.world
-    world.format, world["a"].held = 14, True
-    world["x"].stop("failed")
-    site.run(60)
-    assert (world.audit, sum("audit log needs" in line for line in world.log)) == ([], 1)
-    world["a"].held = False
-    site.run()
-    assert len(world.audit) == 1
-
-
 def test_expired_worker_is_renewed_unless_revoked(site: Site) -> None:
     site.world["x"].expired = site.world["y"].expired = site.world["y"].revoked = True
     site.run()

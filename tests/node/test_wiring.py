@@ -55,7 +55,7 @@ LOOPS = [
     ("peers door gossip agreement fetch credentials seeds mdns tailscale", MEMBERS),
     ("reachability push receipts", MEMBERS),
     ("signer autopilot", {"voter"}),
-    ("standing autonomy backstop format-hold membership", ALL),
+    ("standing autonomy backstop format-hold membership format format-check", ALL),
     ("consensus", MEMBERS),
     ("worker answer-check leases", ALL),
     ("self-restart", SERVERS),
@@ -67,7 +67,7 @@ LOOPS = [
     ("settings populator seeding training-trigger retirement cpu-champion", ALL),
     ("evaluation promotion", ALL),
     ("panels rating-matches generator lost-champions claim-expiry reaper releaser", ALL),
-    ("session-expiry token-expiry member-expiry format eviction settings-check", ALL),
+    ("session-expiry token-expiry member-expiry eviction settings-check", ALL),
 ]
 """The released loop names in start order, and the kinds of node that run them."""
 

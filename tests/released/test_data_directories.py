@@ -19,7 +19,8 @@ from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.settings.directory import NodePaths
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
-from tests.support.node.process import NodeProcess
+from ringrift.wire.actions import SetConfigMode, SetNodeMode
+from tests.support.node.process import PROFILE, NodeProcess, games
 from tests.support.released.releases import RELEASES, extract_fixture
 
 HERE = Path(__file__).parent
@@ -86,11 +87,38 @@ def test_node_upgrades_released_data(commit: str, tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         site = NodeProcess(Path(directory))
         shutil.move(tmp_path / "laptop", site.data)
+        # The fixtures omit most models of hex8_2p, so its jobs would fail.
+        site.profile.write_text(PROFILE + 'configs = ["square8_2p"]\n')
         with site.client, site.running("ringrift.node"):
-            site.until(
+            ready = site.until(
                 lambda status: status.readiness == "ready" and status.active_format == NEWEST
             )
+            site.act(SetConfigMode("hex8_2p", "paused"))
+            site.act(SetNodeMode(ready.node_id, "active"))
+            site.until(lambda status: games(status) > games(ready))
         state = inspect_log(NodePaths(site.data)).state
     state.check()
     assert set(expected["models"]) <= set(state.models.rows)
     assert expected["shard"] in state.shards.rows
+
+
+@pytest.mark.extended
+@pytest.mark.compatibility
+def test_node_does_no_work_while_an_old_format_is_held(tmp_path: Path) -> None:
+    extract("136a40a", tmp_path)
+    with tempfile.TemporaryDirectory(prefix="rr-") as directory:
+        site = NodeProcess(Path(directory))
+        shutil.move(tmp_path / "laptop", site.data)
+        paths = NodePaths(site.data)
+        paths.format_hold.touch()
+        before = inspect_log(paths).state
+        with site.client, site.running("ringrift.node"):
+            held = site.until(
+                lambda status: any(it.kind == "format_too_old" for it in status.problems)
+            )
+            assert (held.readiness, held.active_format) == ("starting", RELEASES["136a40a"])
+            assert dict(site.read_state().work.rows) == dict(before.work.rows)
+            paths.format_hold.unlink()
+            site.until(
+                lambda status: status.readiness == "ready" and status.active_format == NEWEST
+            )

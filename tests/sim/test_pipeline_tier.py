@@ -9,7 +9,7 @@ from itertools import count, islice
 
 import pytest
 
-from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEASED
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from ringrift.sim.pipeline.plan import DEFAULT_HOURS, SCENARIOS, generate_plan
 from ringrift.sim.pipeline.progress import ProgressChecker
 from ringrift.sim.pipeline.simulation import run_plan
@@ -32,9 +32,9 @@ for seed, detail in (0, "{}"), (12, "none"):
 @pytest.mark.parametrize(
     ("scenario", "consensus", "first_format"),
     [
-        ("crashing", "auto", PANELS),
-        ("limit_values", "auto", LOOKAHEAD_MODELS),
-        ("full_disk", "auto", RELEASED[0]),
+        ("crashing", "auto", MIN_WORKING_FORMAT),
+        ("limit_values", "auto", NEWEST),
+        ("full_disk", "auto", MIN_WORKING_FORMAT),
         ("inflating", "required", NEWEST),
     ],
 )
@@ -69,7 +69,7 @@ def test_replay_is_independent_of_hash_seed_and_trace_level() -> None:
 def test_hundred_seeds_cover_every_scenario_in_both_modes_and_every_upgrade() -> None:
     plans = [generate_plan(seed, None, DEFAULT_HOURS) for seed in range(100)]
     assert len({(plan.scenario, plan.consensus) for plan in plans}) == 2 * len(SCENARIOS)
-    assert {plan.first_format for plan in plans} == {*RELEASED, NEWEST}
+    assert {plan.first_format for plan in plans} == {MIN_WORKING_FORMAT, NEWEST}
 
 
 def test_unapplied_command_is_a_coverage_gap_from_hundred_seeds() -> None:

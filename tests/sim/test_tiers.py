@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from ringrift.cluster.state.formats import NEWEST, RELEASED
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from ringrift.node.raft.voter_core import VoterCore
 from ringrift.sim.checkers.work import WorkChecker
 from ringrift.sim.network import EventQueue
@@ -53,7 +53,7 @@ def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) 
     print("\n".join(summary.format_counts()))
 
 
-@pytest.mark.parametrize("first_format", sorted({*RELEASED, NEWEST}))
+@pytest.mark.parametrize("first_format", [MIN_WORKING_FORMAT, NEWEST])
 def test_seeds_reach_the_newest_format_during_faults(first_format: int, monkeypatch) -> None:
     raised_at: dict[int, float] = {}
     on_commit = WorkChecker.on_commit

@@ -80,7 +80,6 @@ def awaits_initial_configs(state: ClusterState, profile: Settings) -> bool:
         profile.pipeline.initial_configs == "all"
         and (not state.configs.rows or (profile.replaces_profile and follows_profile(state)))
         and state.settings.value(INITIAL_CONFIGS) is None
-        and state.expected_features.cluster_settings
     )
 
 
@@ -154,8 +153,6 @@ def list_shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
 
 def share_leader_profile(state: ClusterState, settings: Settings) -> list[Command]:
     """Fill unset cluster settings from the leader's profile once a second node has joined."""
-    if not state.features.cluster_settings:
-        return []
     if awaits_initial_configs(state, settings):
         return [ShareSettings(values=((INITIAL_CONFIGS, _ALL),), by=ADOPTED)]
     if follows_profile(state):

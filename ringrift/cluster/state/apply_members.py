@@ -32,6 +32,8 @@ def no_op(tables: Tables, command: c.NoOp, position: LogPosition) -> Effect:
 def change_voters(tables: Tables, command: c.ChangeVoters, position: LogPosition) -> Effect:
     if position.voters is None:
         return Effect(Refused.of("voters_missing"))
+    if position.index == 1 and command.format is not UNSET:
+        tables.parameters.initialize(command.format, command.timing or "local")
     done = Done.of("voters_changed", voters=", ".join(position.voters))
     return Effect(done, (VotersChanged(voters=", ".join(position.voters)),))
 

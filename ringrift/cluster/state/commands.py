@@ -324,10 +324,12 @@ class ChangeVoters(CommandBase, frozen=True, tag="change_voters"):
     """Record the voter set in `Entry.voters`. Does not require a session.
 
     Raft adopts the voters before the entry is applied. `by` is the requesting operator, or None for
-    an automatic change.
+    an automatic change. Only a cluster's first entry has `format` and `timing`.
     """
 
     by: Actor | None = None
+    format: Format | UnsetType = UNSET
+    timing: Timing | UnsetType = UNSET
 
 
 class OpenSession(CommandBase, frozen=True, tag="open_session"):

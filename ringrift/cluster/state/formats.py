@@ -214,14 +214,20 @@ MODEL_OPPONENTS = 19
 SERVED_HISTORY = 19
 """The CPU title remembers every former holder that still has a row."""
 
+INITIAL_PARAMETERS = 19
+"""A new cluster's first entry sets its state format and timing."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 
 RELEASED = (1, 9, 14, 15, 16, 17, 18)
 """The newest format of each release. A cluster uses the others only during an upgrade."""
 
-UPGRADE_SOURCES = tuple(number for number in RELEASED if number < NEWEST)
-"""The released formats from which this version upgrades a cluster."""
+MIN_WORKING_FORMAT = 18
+"""The oldest format in which this version works. Below it, a node only replays, votes and upgrades.
+
+It is the previous release's format, so that a cluster keeps training during that upgrade.
+"""
 
 SINCE: dict[str, int] = {
     "EvaluationWork.first_opening": PARTIAL_MATCHES,
@@ -333,6 +339,8 @@ SINCE: dict[str, int] = {
     "StartTest": STORED_TITLES,
     "title_tests": STORED_TITLES,
     "ServedOutcome": SERVED_TESTS,
+    "ChangeVoters.format": INITIAL_PARAMETERS,
+    "ChangeVoters.timing": INITIAL_PARAMETERS,
     "SelfplayOptions.rule": DEEP_SELFPLAY,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""

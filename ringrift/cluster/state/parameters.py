@@ -1,5 +1,7 @@
 """The cluster's timing profile, state format and leadership transfer request."""
 
+from typing import Any, TypeVar
+
 import msgspec
 
 from ringrift.cluster.state import formats, legacy_messages
@@ -10,6 +12,8 @@ from ringrift.wire.events import FormatRaised, TimingChanged, TransferRequested
 from ringrift.wire.join import Timing
 
 _KEY = "cluster"
+
+_Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -28,7 +32,7 @@ class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 INITIAL = ClusterParameters()
-"""The parameters of a cluster whose log has not changed any."""
+"""The parameters until the log sets them, which a cluster from 0.6.0 or earlier does late."""
 
 
 class ParameterTable:
@@ -46,6 +50,22 @@ class ParameterTable:
         if isinstance(text, Message) and self.current.format < formats.RESULT_CODES:
             return legacy_messages.render(text)
         return text
+
+    def omit_newer_fields(self, value: _Struct) -> _Struct:
+        """Return a struct without the fields that the active state format lacks."""
+        changes: dict[str, Any] = {}
+        for name in value.__struct_fields__:
+            if formats.SINCE.get(f"{type(value).__name__}.{name}", 1) > self.current.format:
+                changes[name] = msgspec.UNSET
+            elif isinstance(inner := getattr(value, name), msgspec.Struct):
+                changes[name] = self.omit_newer_fields(inner)
+        return msgspec.structs.replace(value, **changes)
+
+    def initialize(self, state_format: int, timing: Timing) -> None:
+        """Set a new cluster's parameters. Raises `FormatError` for an unsupported format."""
+        if state_format > formats.NEWEST:
+            raise formats.FormatError(state_format)
+        self.rows[_KEY] = ClusterParameters(timing=timing, format=state_format)
 
     def set_timing(self, timing: Timing) -> Effect:
         if self.current.timing == timing:

@@ -51,7 +51,7 @@ from ringrift.cluster.state.apply_claims import build_claimant, find_rejection
 from ringrift.cluster.state.audit import AuditLine
 from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.files import NeededFile
-from ringrift.cluster.state.formats import CHECKED_REPORTS, REPLICA_TRACKING
+from ringrift.cluster.state.formats import CHECKED_REPORTS, MIN_WORKING_FORMAT, REPLICA_TRACKING
 from ringrift.cluster.state.models import Model, Status
 from ringrift.cluster.state.reports import check_request
 from ringrift.cluster.state.results import (
@@ -341,6 +341,11 @@ class ClusterState:
         return Features(self.parameters.current.format)
 
     @property
+    def can_work(self) -> bool:
+        """Whether the state format is one in which this release schedules and runs jobs."""
+        return self.parameters.current.format >= MIN_WORKING_FORMAT
+
+    @property
     def shared_features(self) -> Features:
         """The active features that every node supports. Messages between nodes use only these.
 
@@ -356,11 +361,6 @@ class ClusterState:
         return Features(
             max(self.parameters.current.format, self.members.common_format(self.voters))
         )
-
-    @property
-    def is_upgrading(self) -> bool:
-        """Whether every node supports a newer state format than the active one."""
-        return self.members.common_format(self.voters) > self.parameters.current.format
 
     @property
     def live_item_capacity(self) -> int:

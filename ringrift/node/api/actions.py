@@ -15,7 +15,6 @@ import msgspec
 from ringrift import builtin
 from ringrift.base.clock import Clock
 from ringrift.base.format import plural
-from ringrift.cluster.pipeline.cluster.devices import get_lookahead_feature
 from ringrift.cluster.pipeline.shared import effective_section
 from ringrift.cluster.state import commands
 from ringrift.cluster.state.commands import AddWork, Command, CommandError
@@ -83,13 +82,13 @@ NO_LEADER = (
     "The cluster has no leader, so the request was not submitted. A majority of the voters must be "
     "reachable; see `ringrift health`"
 )
+UPGRADE_UNFINISHED = (
+    "The cluster's state format is too old for this action. Finish the upgrade first; "
+    "`ringrift health` names the nodes that it waits for"
+)
 STANDALONE = (
     "This node is standalone, so other machines cannot join it. Run `ringrift init` on its "
     "machine; its games and models are kept"
-)
-LABEL_ONLY = (
-    "Warning: only the champion changed. Resetting the self-play model and training parent "
-    "requires every node to be upgraded"
 )
 
 COMMAND_TYPES: dict[type[ActionRequest], Callable[..., Command]] = {
@@ -110,6 +109,15 @@ COMMAND_TYPES: dict[type[ActionRequest], Callable[..., Command]] = {
     actions.TransferLeadership: commands.TransferLeadership,
 }
 """The command for each action whose fields are copied by name."""
+
+UPGRADE_ACTIONS = (
+    actions.ChangeRole,
+    actions.RestartNode,
+    actions.RevokeMember,
+    actions.SetNodeMode,
+    actions.TransferLeadership,
+)
+"""The actions that an operator may need to finish an upgrade, which every state format allows."""
 
 
 @dataclass(slots=True)
@@ -148,6 +156,7 @@ class ActionHandler:
         """
         by = self.node if member is None else member
         await self._await_format()
+        self._require_working_format(request)
         match request:
             case ImportGames() | ImportNetwork():
                 command = build_command(
@@ -196,7 +205,7 @@ class ActionHandler:
             await self.act(request, member)
 
     async def _await_format(self) -> None:
-        """Wait briefly while a new or fully upgraded cluster raises its state format."""
+        """Wait briefly while a fully upgraded cluster raises its state format."""
         with self.clock.move_on_after(FORMAT_TIMEOUT_S):
             while (
                 not (state := self.state()).features.is_newest
@@ -204,6 +213,11 @@ class ActionHandler:
                 and state.expected_features.is_newest
             ):
                 await self.clock.sleep(POLL_INTERVAL_S)
+
+    def _require_working_format(self, request: ActionRequest) -> None:
+        state = self.state()
+        if state.index and not state.can_work and not isinstance(request, UPGRADE_ACTIONS):
+            raise RequestError(409, UPGRADE_UNFINISHED)
 
     async def _transfer_model(self, request: TransferModel, by: str) -> ActionReply:
         state = self.state()
@@ -269,32 +283,30 @@ class ActionHandler:
             return await self._submit(command)
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
-        supported = state.features.rollback
         if request.model is not None:
             model = resolve_model(state, config, request.model)
         else:
             model = state.find_restored_champion(config)
         if model is not None:
             await self._require_file(model, "Use `ringrift promote` to choose another model")
-        if request.model is None and row.champion is not None and supported:
+        if request.model is None and row.champion is not None:
             return await self._roll_back(
                 commands.RollBack(config=config, champion=row.champion, reason=reason, by=by)
             )
         if model is None:
             raise RequestError(409, f"{config} has no earlier champion to roll back to")
         # A GPU model that replaces a small champion takes the CPU title only if that is requested.
-        takes_both = request.title == CPU_CHAMPION and state.features.stored_titles
-        reply = await self._submit(
+        takes_both = request.title == CPU_CHAMPION
+        return await self._submit(
             commands.SetChampion(
                 config=config,
                 model=model,
                 reason=reason,
-                restart_lineage=supported or msgspec.UNSET,
+                restart_lineage=True,
                 title=CPU_CHAMPION if takes_both else msgspec.UNSET,
                 by=by,
             )
         )
-        return reply if supported else ActionReply(reply.index, f"{reply.text}. {LABEL_ONLY}")
 
     async def _roll_back(self, command: commands.RollBack) -> ActionReply:
         """Submit a rollback, and report what happened to each title."""
@@ -400,25 +412,15 @@ class ActionHandler:
                 size = await self._require_size(shard.sha256)
                 return {"shard": ShardFacts(**msgspec.structs.asdict(shard), bytes=size)}
             case ImportNetwork(model=model, state=state):
-                self._check_lookahead_support(request)
                 if state is not None:
                     await self._require_size(state)
                 size = await self._require_size(model)
                 return {"bytes": size, "architecture": await self._find_architecture(model)}
 
     async def _find_architecture(self, model: str) -> str | msgspec.UnsetType:
-        is_recorded = self.state().features.fine_tuning
-        if not is_recorded or self.read_architecture is None:
+        if self.read_architecture is None:
             return msgspec.UNSET
         return await self.read_architecture(model) or msgspec.UNSET
-
-    def _check_lookahead_support(self, request: ImportNetwork) -> None:
-        # The state format check covers only the small boards, which gained lookahead earlier.
-        needed = get_lookahead_feature(request.config)
-        features = self.state().features
-        if request.outlook and features.small_board_lookahead and not features.has(needed):
-            missing = features.describe_missing(needed)
-            raise RequestError(403, f"Lookahead models for {request.config} need {missing}")
 
     async def _require_size(self, sha256: str) -> int:
         size = await self.fetch_size(sha256)

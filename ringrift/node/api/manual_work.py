@@ -5,13 +5,8 @@ from collections.abc import Set as AbstractSet
 import msgspec
 
 from ringrift import builtin
-from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.cluster.pipeline.cluster.costs import size_match
 from ringrift.cluster.pipeline.cluster.scaling import is_mature
-from ringrift.cluster.pipeline.evaluation.matches import (
-    build_evaluation_item,
-    choose_match_simulations,
-)
 from ringrift.cluster.pipeline.evaluation.tournament import build_rating_match
 from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.cluster.pipeline.training.training_jobs import (
@@ -19,9 +14,8 @@ from ringrift.cluster.pipeline.training.training_jobs import (
     plan_training_job,
 )
 from ringrift.cluster.state.commands import AddWork
-from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.state import ClusterState
-from ringrift.cluster.state.work import EvaluationWork, Needs, TrainingWork, payload_kind
+from ringrift.cluster.state.work import Needs, TrainingWork, payload_kind
 from ringrift.node.api.references import (
     read_builtin_model,
     resolve_config,
@@ -102,7 +96,7 @@ def _build_training(
 
 
 def _resolve_opponent(state: ClusterState, config: str, name: str) -> str:
-    if name == builtin.NAME and state.features.builtin_opponent:
+    if name == builtin.NAME:
         sha256 = read_builtin_model(config).sha256
         # An import would make it a candidate, which could replace the run that is being measured.
         if sha256 not in state.available_models(frozenset()):
@@ -120,23 +114,9 @@ def _build_evaluation(
         raise RequestError(409, f"{config} has no champion yet; choose a model with --model")
     candidate = resolve_model(state, config, model)
     opponent = _resolve_opponent(state, config, request.opponent)
-    if opponent in ANCHOR_SIMULATIONS and not state.features.rating_anchors:
-        missing = state.features.describe_missing(Features.rating_anchors)
-        raise RequestError(403, f"{opponent} needs {missing}")
     if candidate == opponent:
         raise RequestError(409, "A model cannot be evaluated against itself")
     row, openings = state.models.rows[candidate], request.openings or settings.evaluation_openings
     if row.verdict is None:
         raise RequestError(409, f"{candidate[:12]} is being evaluated; retry once it has a verdict")
-    if state.features.rating_matches:
-        return build_rating_match(state, row, opponent, openings, settings, "manual")
-    work = EvaluationWork(
-        candidate=candidate,
-        opponent=opponent,
-        openings=openings,
-        simulations=choose_match_simulations(state, config, settings),
-    )
-    relative_length = work.openings / settings.evaluation_openings
-    return build_evaluation_item(
-        config, work, settings, settings.timeout_factor * max(1, relative_length)
-    )
+    return build_rating_match(state, row, opponent, openings, settings, "manual")

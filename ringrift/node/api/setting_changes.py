@@ -13,30 +13,13 @@ from ringrift.cluster.pipeline.shared import (
     with_json_values,
 )
 from ringrift.cluster.state import commands
-from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.net.access import RequestError
 from ringrift.settings.conflicts import find_conflicts
 from ringrift.settings.profile import expand_configs
 from ringrift.settings.schema import Settings, SettingsError, validate_settings
-from ringrift.wire.presets import INTERMEDIATE_PRESETS, LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
-
-_REQUIRED_FEATURES = {
-    "pipeline.undo_grace_s": Features.delayed_retirement,
-    "pipeline.ephemeral_timeout_s": Features.departures,
-    "pipeline.temperature": Features.job_options,
-    "pipeline.opponent": Features.job_options,
-    "pipeline.opponent_share": Features.job_options,
-    "pipeline.weighting": Features.job_options,
-    "pipeline.feedback_exploration": Features.job_options,
-    "pipeline.gpu_network": Features.training_tracks,
-    "pipeline.extra_networks": Features.training_tracks,
-    "pipeline.scale_with_throughput": Features.measured_speeds,
-    "pipeline.deep_search_samples": Features.measured_speeds,
-}
-"""The settings that an older leader would silently ignore, whatever their value."""
 
 
 def build_setting_commands(
@@ -66,7 +49,7 @@ def build_setting_commands(
     resolved = {
         name: defaults[name] if value == FROM_PROFILE else value for name, value in values.items()
     }
-    _validate(state, effective_settings(state, profile), resolved)
+    _validate(effective_settings(state, profile), resolved)
     if not follows_profile(state):
         # Every leader must use the same value, so unsetting stores this node's profile value.
         return [commands.ShareSettings(values=tuple(resolved.items()), by=by)]
@@ -76,7 +59,7 @@ def build_setting_commands(
     return [commands.ShareSettings(values=unset, by=ADOPTED), change] if unset else [change]
 
 
-def _validate(state: ClusterState, current: Settings, values: dict[str, str]) -> None:
+def _validate(current: Settings, values: dict[str, str]) -> None:
     wanted = current
     for name, value in values.items():
         section, _, field = name.partition(".")
@@ -97,24 +80,3 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         if conflict.setting not in existing or conflict.setting in values:
             advice = "Nothing was changed; related settings can be set in one command"
             raise RequestError(400, f"{conflict.message}. {advice}")
-    required = dict(_REQUIRED_FEATURES)
-    if wanted.pipeline.network == "v5-heavy":
-        required["pipeline.network"] = Features.training_tracks
-    elif wanted.pipeline.network in LOOKAHEAD_PRESETS:
-        required["pipeline.network"] = Features.small_board_lookahead
-    for name, presets in (
-        ("pipeline.network", [wanted.pipeline.network]),
-        ("pipeline.gpu_network", [wanted.pipeline.gpu_network]),
-        ("pipeline.extra_networks", wanted.pipeline.extra_networks),
-    ):
-        if not INTERMEDIATE_PRESETS.isdisjoint(presets):
-            required[name] = Features.growth_trials
-    if wanted.pipeline.searches:
-        required["pipeline.searches"] = Features.search_tuning
-    if wanted.pipeline.feedback_growth:
-        required["pipeline.feedback_growth"] = Features.small_board_lookahead
-    for name in values:
-        if name in required and not state.features.has(required[name]):
-            raise RequestError(
-                409, f"{display_name(name)}: some nodes do not support this; upgrade them first"
-            )

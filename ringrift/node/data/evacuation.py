@@ -178,7 +178,7 @@ class Evacuation:
         return [it for it in self._uploaded if receivers.isdisjoint(locate_blob(state, it).holders)]
 
     async def _wait_until_recorded(self) -> None:
-        if not self._list_unrecorded_uploads() or not self.state().shared_features.replica_tracking:
+        if not self._list_unrecorded_uploads():
             return
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._wake_receivers)

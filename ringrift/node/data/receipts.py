@@ -50,6 +50,6 @@ class UploadReceipts:
                 for sha256, deadline in self._deadlines.items()
                 if deadline > now and sha256 not in registered
             }
-            if registered and state.shared_features.replica_tracking:
+            if registered:
                 await self.propose(ReportFiles(node=self.me, has=tuple(sorted(registered))))
                 recorded += len(registered)

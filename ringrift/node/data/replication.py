@@ -127,22 +127,19 @@ class Replication:
             scan, departures = await self._scan()
             is_confirming = await self._update_drained(departures)
             unconfirmed = self._list_unconfirmed_nodes(scan)
-            if not self.state().features.replica_tracking:
-                reporter.report(reason="replication starts once all nodes are upgraded")
-            else:
-                self.replicas = None if unconfirmed else _summarize_replicas(scan, departures)
-                reason = self._describe_status(scan)
-                problem = (
-                    None
-                    if self._missing_since is None
-                    else kinds.FILES_MISSING.build(reason, so=LOSS_EFFECT)
-                )
-                metrics = self._collect_metrics(scan)
-                reporter.report(metrics, reason, healthy=not scan.unavailable, problem=problem)
-                await self._report_files(scan.has, await self._confirm_missing(scan))
-                self._error = ""
-                await self._push(scan)
-                await self._report_files(await self._fetch(scan.fetch), [])
+            self.replicas = None if unconfirmed else _summarize_replicas(scan, departures)
+            reason = self._describe_status(scan)
+            problem = (
+                None
+                if self._missing_since is None
+                else kinds.FILES_MISSING.build(reason, so=LOSS_EFFECT)
+            )
+            metrics = self._collect_metrics(scan)
+            reporter.report(metrics, reason, healthy=not scan.unavailable, problem=problem)
+            await self._report_files(scan.has, await self._confirm_missing(scan))
+            self._error = ""
+            await self._push(scan)
+            await self._report_files(await self._fetch(scan.fetch), [])
             is_waiting = bool(self._waiting_since or unconfirmed) or is_confirming
             is_busy = is_waiting or bool(scan.fetch or scan.push)
             idle_s = 0.0 if is_busy else scan.files.total() * SCAN_INTERVAL_S_PER_FILE

@@ -89,7 +89,9 @@ def create_cluster(
     keep_root(encode_root(root))
     own.write(paths.tls, credentials)
     if not storage.is_bootstrapped(disk):
-        storage.bootstrap_storage(disk, identity.incarnation, identity.node_id, (identity.node_id,))
+        storage.bootstrap_storage(
+            disk, identity.incarnation, identity.node_id, (identity.node_id,), timing=timing
+        )
     disk.close()
     write_identity(paths, identity)
     return identity

@@ -29,7 +29,6 @@ class SnapshottingProposer:
     async def __call__(self, command: Command) -> CommitResult:
         """Propose a command. Raises `OSError`, without proposing, if the snapshot fails."""
         state = self.state()
-        # Every new cluster passes through an upgrade, and has nothing to lose yet.
         if isinstance(command, RaiseFormat) and (state.shards.rows or state.models.rows):
             path = self.data / f"format-{state.parameters.current.format}.snap"
             chunks = [chunk async for chunk in frame_chunks(state.snapshot(self.cluster))]

@@ -206,7 +206,7 @@ class Membership:
         """
         state, node = self.replica.state, self.join.node
         row = state.members.rows.get(node)
-        if row is None or not row.expires or not state.features.departures:
+        if row is None or not row.expires:
             return
         self._leaving = True
         with self.clock.move_on_after(LEAVE_TIMEOUT_S), suppress(ReplicaError, CommandError):
@@ -214,30 +214,21 @@ class Membership:
 
     def _build_boot_record(self) -> Boot:
         """Return the current boot record, omitting fields that the state format lacks."""
-        features = self.replica.state.features
-        supports = self.limit_format(self.replica.state.parameters.current.format)
+        state, boot = self.replica.state, self.join.boot_record
+        abilities = self.measure(boot.abilities)
+        if not self.has_gpu():
+            abilities = msgspec.structs.replace(abilities, gpu=None)
         record = msgspec.structs.replace(
-            self.join.boot_record, reach=self.reach(), supports=supports
+            boot,
+            abilities=abilities,
+            reach=self.reach(),
+            signs=self.can_sign(),
+            supports=self.limit_format(state.parameters.current.format),
         )
-        row = self.replica.state.members.rows.get(self.join.node)
+        row = state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
             record = msgspec.structs.replace(record, ephemeral=True)
-        if features.measured_speeds:
-            record = msgspec.structs.replace(record, abilities=self.measure(record.abilities))
-        if not features.panels:
-            record = msgspec.structs.replace(record, panel_key=UNSET)
-        if not self.has_gpu():
-            without_gpu = msgspec.structs.replace(record.abilities, gpu=None)
-            record = msgspec.structs.replace(record, abilities=without_gpu)
-        if not features.boot_locations:
-            record = msgspec.structs.replace(
-                record, instance=UNSET, data=UNSET, port_offset=UNSET, root=UNSET
-            )
-        if not features.exit_reasons:
-            record = msgspec.structs.replace(record, after=UNSET)
-        if features.replica_tracking:
-            return msgspec.structs.replace(record, signs=self.can_sign())
-        return msgspec.structs.replace(record, ephemeral=UNSET)
+        return state.parameters.omit_newer_fields(record)
 
     async def _join(self, record: Boot) -> None:
         while True:
@@ -260,7 +251,7 @@ class Membership:
             await self._join(record)
 
     async def _commit_initial_timing(self) -> None:
-        """Commit the timing preset chosen at cluster creation, unless one is already stored."""
+        """Commit the timing preset of a cluster that 0.6.0 or earlier created and never started."""
         parameters = self.replica.state.parameters
         if not parameters.rows and parameters.current.timing != self.timing:
             await self.propose(SetTiming(timing=self.timing, by=self.join.node))

@@ -32,6 +32,7 @@ from msgspec.structs import replace
 
 from ringrift.base.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
 from ringrift.cluster.state.commands import ChangeVoters, encode_command
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.raft.log import (
@@ -46,6 +47,7 @@ from ringrift.node.raft.log import (
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.replica import DiscardedRows
 from ringrift.wire.decoding import msgpack_decoder
+from ringrift.wire.join import Timing
 from ringrift.wire.raft import MAX_VOTERS, NO_SESSION, Entry, Voters
 
 VOTE_FILE = "vote"
@@ -517,8 +519,16 @@ def is_bootstrapped(disk: Disk) -> bool:
     return not new or _has_first_entry(disk)
 
 
-def bootstrap_storage(disk: Disk, cluster_id: str, node_id: str, voters: Voters) -> None:
-    """Bootstrap a new cluster in an unused directory, with `voters` in entry 1.
+def bootstrap_storage(
+    disk: Disk,
+    cluster_id: str,
+    node_id: str,
+    voters: Voters,
+    *,
+    timing: Timing = "local",
+    state_format: int = NEWEST,
+) -> None:
+    """Bootstrap a new cluster in an unused directory, with its voters and parameters in entry 1.
 
     Entry 1 is identical on every voter, so each voter can bootstrap independently.
     """
@@ -533,7 +543,7 @@ def bootstrap_storage(disk: Disk, cluster_id: str, node_id: str, voters: Voters)
     vote = Vote(incarnation=cluster_id, node=node_id, term=BOOTSTRAP_TERM, voted_for=None, sealed=1)
     write_vote(disk, vote)
     log = Log(disk, bytes.fromhex(cluster_id))
-    command = encode_command(ChangeVoters())
+    command = encode_command(ChangeVoters(format=state_format, timing=timing))
     log.append([Entry(1, BOOTSTRAP_TERM, 0, NO_SESSION, 0, command, voters)])
     log.sync()
 

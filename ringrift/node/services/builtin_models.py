@@ -52,7 +52,7 @@ class BuiltinImporter(Service):
     async def import_missing(self) -> str:
         """Import every model that is due. Return the last error, or "" if there was none."""
         state = self._node.state()
-        if not self._node.is_leader() or not state.features.builtin_models:
+        if not self._node.is_leader():
             return ""
         failure = ""
         settings = effective_section(state, self._node.settings.pipeline)

@@ -17,7 +17,6 @@ from ringrift.node.context import NodeContext
 from ringrift.node.controllers import ControlContext, Controller, build_controllers
 from ringrift.node.health.disks import find_crowded_nodes
 from ringrift.node.health.settings_check import build_settings_check_loop
-from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.service import Service
@@ -123,9 +122,7 @@ class ControllerService(Service):
         driver = ControllerDriver(
             name=controller.name,
             decide=lambda: controller.decide(self._build_control_context()),
-            propose=SnapshottingProposer(
-                node.propose, node.state, node.identity.incarnation, node.paths.data, node.bulk
-            ),
+            propose=node.propose,
             is_leader=node.is_leader,
             wakeup=node.activity.watch(lambda: controller.reactive and node.is_leader()),
             clock=node.clock,

@@ -16,6 +16,7 @@ from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.environment import EnvironmentMonitor
+from ringrift.node.services.format_upgrade import build_format_loops
 from ringrift.settings.directory import Identity
 from ringrift.wire.certificates import root_fingerprint
 from ringrift.wire.reports import NodeReport
@@ -43,7 +44,11 @@ class RoleService(Service):
 
 
 class MembershipService(Service):
-    """Registers this boot. Services that start later can assume that the node is a member."""
+    """Registers this boot, and upgrades the state format.
+
+    Services that start later can assume that the node is a member, and that the state format is at
+    least `MIN_WORKING_FORMAT`.
+    """
 
     def __init__(self, node: NodeContext, environment: EnvironmentMonitor) -> None:
         self._node = node
@@ -80,6 +85,7 @@ class MembershipService(Service):
             [
                 Loop("format-hold", "upgrade hold", self._format_hold.run),
                 Loop("membership", "cluster membership", self.membership.run, IDLE_INTERVAL_S),
+                *build_format_loops(node),
             ]
         )
 

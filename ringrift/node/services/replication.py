@@ -1,7 +1,6 @@
 """Keep the replicas that this node should store, and delete the files that it should not."""
 
 import dataclasses
-import sys
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -136,8 +135,6 @@ class ReplicationService(Service):
         # Running jobs may read files that have since been retired.
         claimed = state.work.claimed_by(node.me)
         in_use = [file for item in claimed for file in list_input_files(item)]
-        if not state.features.replica_tracking:  # In these formats any model can be selected again.
-            return self.scanner.retention_policy(in_use, sys.maxsize)
         return self.scanner.retention_policy(
             in_use, node.settings.node.spare_file_bytes, self._download_budget
         )

@@ -30,7 +30,6 @@ from ringrift.cluster.state.commands import (
     encode_command,
     truncate_reason,
 )
-from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.reports import Violation, check_outcome, check_shard
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.shards import ShardFacts
@@ -167,15 +166,11 @@ class Attempt:
     @property
     def is_resumable(self) -> bool:
         """Whether the job can submit a partial result that the next attempt continues."""
-        return self.handler.resumable and self._features.resumable_matches
+        return self.handler.resumable
 
     @property
     def _threads(self) -> int:
         return min(self.slots * self._context.slots.threads, MAX_THREADS)
-
-    @property
-    def _features(self) -> Features:
-        return self._context.replica.state.features
 
     def describe_stall(self) -> str | None:
         """Describe the job's lack of progress, if it has lasted long enough to be reported."""
@@ -377,10 +372,9 @@ class Attempt:
 
     async def _forget_shards(self, lost: tuple[str, ...]) -> None:
         """Remove shards with no remaining replica from the index."""
-        if self._features.lost_files:
-            for start in range(0, len(lost), EVICTION_BATCH_SIZE):
-                batch = lost[start : start + EVICTION_BATCH_SIZE]
-                await self._context.propose(ForgetShards(shards=batch))
+        for start in range(0, len(lost), EVICTION_BATCH_SIZE):
+            batch = lost[start : start + EVICTION_BATCH_SIZE]
+            await self._context.propose(ForgetShards(shards=batch))
 
     def _build_job(self, payload: Payload, run_id: str) -> JobSpec:
         devices = self._workspace.devices
@@ -393,7 +387,7 @@ class Attempt:
             threads=self._threads,
             checkpoint=None if self.item.left is UNSET else self.item.left,
             window_bytes=self._window_bytes,
-            features=self._features,
+            features=self._context.replica.state.features,
             bfloat16=not devices.available or "bfloat16" not in devices.disabled_features,
         )
         return self.handler.build_job(payload, context)
@@ -473,8 +467,8 @@ class Attempt:
         if contradiction := await self._blocking(partial(find_value_contradiction, path)):
             await self._blocking(path.unlink)
             raise JobError(f"shard {line.sha256[:8]} was discarded: {contradiction}")
-        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._features))
-        if self._features.shard_costs and facts.stats is not UNSET and line.cpu_seconds is not None:
+        facts = await self._blocking(partial(add_shard_metrics, facts, path))
+        if facts.stats is not UNSET and line.cpu_seconds is not None:
             gpus = len(self._workspace.devices.available)
             cost_ms = compute_cost_ms(line.cpu_seconds, line.gpu_seconds, self._context.slots, gpus)
             facts = replace(facts, cost_ms=cost_ms)
@@ -506,7 +500,7 @@ class Attempt:
             if isinstance(final_line, Finished) and (
                 preempted
                 or not final_line.partial
-                or self.handler.accepts_partial_result(final_line.result, self._features)
+                or self.handler.accepts_partial_result(final_line.result)
             ):
                 return await self._complete(job, final_line.result, preempted=preempted)
             if self.stop_reason is not None:
@@ -525,7 +519,6 @@ class Attempt:
         """Validate the result and publish its output files."""
         context = ResultContext(
             out_dir=self.claim_dir.out,
-            features=self._features,
             registered_games=self._registered_games,
             preempted=preempted,
         )
@@ -541,7 +534,7 @@ class Attempt:
         """Publish the job's checkpoint for other nodes. Return its hash, or UNSET if skipped."""
         nodes = self._context.replica.state.members.nodes()
         has_peers = any(row.is_schedulable and row.id != self._workspace.node_id for row in nodes)
-        if not has_peers or not self._features.replica_tracking:
+        if not has_peers:
             return UNSET
         try:
             checkpoint = await self._blocking(partial(self.handler.find_checkpoint, job))

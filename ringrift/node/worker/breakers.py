@@ -96,8 +96,5 @@ class WorkBreakers:
                 del self._active_at_failure[kind]
 
     def _list_active_configs(self) -> set[str]:
-        """Return the active configurations, or none while claims cannot skip configurations."""
         state = self._state()
-        if not state.shared_features.skipped_configs:
-            return set()
         return {config for config in state.configs.rows if state.configs.is_active(config)}

@@ -181,8 +181,6 @@ class CheckMonitor:
         )
 
     async def _save_failure(self, error: str) -> None:
-        if not self._replica.state.features.known_answers:
-            return  # It cannot be recorded, so it would stop the node after every restart.
         content = msgspec.json.encode(self._build_failure(error))
         try:
             await self._blocking(partial(write_private_file, self._failure_file, content))
@@ -217,10 +215,9 @@ class CheckMonitor:
             self._due_at = self._clock.now()
 
     async def _submit(self, command: PassCheck | FailCheck) -> bool:
-        """Propose a result if the state format allows it. Return whether it was applied."""
-        if self._replica.state.features.known_answers:
-            with self._clock.move_on_after(PROPOSAL_TIMEOUT_S):
-                return not isinstance((await self._propose(command)).result, Refused)
+        """Propose a result, and return whether it was applied."""
+        with self._clock.move_on_after(PROPOSAL_TIMEOUT_S):
+            return not isinstance((await self._propose(command)).result, Refused)
         return False
 
     def _collect_metrics(self) -> dict[str, MetricValue]:

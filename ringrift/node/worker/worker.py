@@ -106,7 +106,6 @@ class Worker:
             blocking,
             propose,
             lambda config: replica.state.shards.dedup_horizon_ms(config),
-            lambda: replica.state.features,
         )
         self._context = AttemptContext(
             workspace=workspace,

@@ -28,7 +28,6 @@ import trio
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.cluster.state.commands import Command, RegisterShard
-from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.formats import encode
 from ringrift.cluster.state.reports import check_shard
 from ringrift.cluster.state.results import Refused
@@ -344,13 +343,13 @@ def read_shard_facts(path: Path) -> ShardFacts:
     return facts
 
 
-def add_shard_metrics(facts: ShardFacts, path: Path, features: Features) -> ShardFacts:
-    """Add the quality metrics and game statistics that the shard has and the cluster supports."""
-    quality, stats = read_metrics(path) if features.shard_quality else (None, None)
+def add_shard_metrics(facts: ShardFacts, path: Path) -> ShardFacts:
+    """Add the quality metrics and game statistics that the shard has."""
+    quality, stats = read_metrics(path)
     if quality is None:
         return facts
     facts = msgspec.structs.replace(facts, quality=quality)
-    if stats is None or not features.job_statistics:
+    if stats is None:
         return facts
     return msgspec.structs.replace(facts, stats=stats)
 
@@ -364,8 +363,7 @@ class JobRecovery:
     """Recovers unregistered shards from the work directory at boot and after each job.
 
     Shards written before `dedup_horizon_ms(config)` are discarded, because the cluster can no
-    longer determine whether it has already counted them. `features()` limits the metrics
-    that are registered with a shard.
+    longer determine whether it has already counted them.
     """
 
     def __init__(
@@ -376,11 +374,10 @@ class JobRecovery:
         blocking: BlockingRunner,
         propose: Callable[[Command], Awaitable[CommitResult]],
         dedup_horizon_ms: Callable[[str], int] = lambda config: 0,
-        features: Callable[[], Features] = Features,
     ) -> None:
         self._workspace, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
-        self._dedup_horizon_ms, self._features = dedup_horizon_ms, features
+        self._dedup_horizon_ms = dedup_horizon_ms
         self._marker = workspace.directory / SUSPECT_FILE
         self._is_marked = False
         self._discarding = trio.Lock()
@@ -470,7 +467,7 @@ class JobRecovery:
             log.error("recovered shard was discarded", reason=contradiction)
             await self._blocking(path.unlink)
             return 0
-        measured = await self._blocking(partial(add_shard_metrics, facts, path, self._features()))
+        measured = await self._blocking(partial(add_shard_metrics, facts, path))
         if (violation := check_shard(measured)) is None:
             facts = measured
         else:

@@ -3,14 +3,9 @@
 import hashlib
 import random
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
-
-import msgspec
-from msgspec import UNSET
-from msgspec.structs import replace
+from typing import Final
 
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import SINCE
 from ringrift.cluster.state.members import Abilities, Boot, Member
 from ringrift.cluster.state.results import Refused, Result
 from ringrift.cluster.state.state import ClusterState
@@ -28,8 +23,6 @@ from ringrift.wire.work_kinds import Kind
 DETECTION_S: Final = 6.0
 """The time that gossip needs to declare a stopped node dead."""
 FREE_DISK_BYTES: Final = 100 * 10**9
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 @dataclass(slots=True)
@@ -70,16 +63,6 @@ class Cluster:
             for name, node in self.nodes.items()
             if node.stopped_at is not None and self.now - node.stopped_at >= DETECTION_S
         )
-
-    def omit_newer_fields(self, value: S) -> S:
-        """Return a struct without the fields that the active state format lacks."""
-        changes: dict[str, Any] = {}
-        for name in value.__struct_fields__:
-            if SINCE.get(f"{type(value).__name__}.{name}", 1) > self.log.format:
-                changes[name] = UNSET
-            elif isinstance(inner := getattr(value, name), msgspec.Struct):
-                changes[name] = self.omit_newer_fields(inner)
-        return replace(value, **changes)
 
 
 class Node:
@@ -134,7 +117,7 @@ class Node:
             panel_key=self.panel_key.public_key,
         )
         self._announced_format = self.cluster.log.format
-        boot_record = self.cluster.omit_newer_fields(boot)
+        boot_record = self.cluster.state.parameters.omit_newer_fields(boot)
         join = c.JoinMember(
             node=self.name, name=self.name, boot_record=boot_record, key=self.tls_key
         )

@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from ringrift.cluster.pipeline.training.retirement import batch_hashes
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import NEWEST, SAFE_OPERATIONS
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.members import Abilities, Role
 from ringrift.cluster.state.results import Applied
 from ringrift.node.data.placement import ReplicaPlacement
@@ -57,7 +57,7 @@ class Fleet:
             self.admit(name, "voter", node.tls_key)
         else:
             cluster.log.leader = name
-            cluster.log.change_voters((name,))
+            cluster.log.create(name, cluster.plan.first_format)
         cluster.nodes[name] = node
         node.start()
 
@@ -132,8 +132,7 @@ class Fleet:
         if is_orderly and worker.is_running and worker.row.is_node:
             self.replicate_files()
             worker.release_jobs("the node is stopping")
-            if self._cluster.log.format >= SAFE_OPERATIONS:
-                worker.propose(c.LeaveCluster(node=name, boot=worker.proposer.boot, by=name))
+            worker.propose(c.LeaveCluster(node=name, boot=worker.proposer.boot, by=name))
         worker.stop()
 
     def upgrade(self) -> None:
@@ -177,8 +176,6 @@ class Fleet:
         """Copy the new files to the nodes that the placement policy selects."""
         cluster = self._cluster
         self._replicate_at = cluster.now + SHARD_REPLICATION_INTERVAL_S
-        if not cluster.state.features.replica_tracking:
-            return
         running = {node.name for node in cluster.list_running()}
         full = {
             it.name for it in cluster.list_running() if it.disk_free_bytes < 2 * it.disk_floor_bytes

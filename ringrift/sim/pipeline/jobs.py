@@ -5,8 +5,6 @@ import math
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
-
 from ringrift.cluster.state.shards import ShardFacts
 from ringrift.cluster.state.work import (
     EvaluationOutcome,
@@ -108,7 +106,7 @@ class Jobs:
             quality=ShardQuality(float(work.full_simulations), 0.5, games),
             stats=GameStats(seat_wins, (games - games // 3, games // 3, 0, 0, 0), decisions),
         )
-        return self._cluster.omit_newer_fields(shard)
+        return self._cluster.state.parameters.omit_newer_fields(shard)
 
     def train(
         self, config: str, work: TrainingWork, seconds: float, *, is_defective: bool = False
@@ -154,10 +152,10 @@ class Jobs:
             state=self._cluster.draw_hex(),
             architecture=architecture,
             loss_spikes=0,
+            track=None,
+            holdout_target_entropy=1.6,
         )
-        if self._cluster.state.features.target_entropy:
-            outcome = replace(outcome, track=None, holdout_target_entropy=1.6)
-        return self._cluster.omit_newer_fields(outcome)
+        return self._cluster.state.parameters.omit_newer_fields(outcome)
 
     def transfer(self, work: TransferWork) -> TransferOutcome:
         source = self._cluster.state.models.rows[work.source].provenance

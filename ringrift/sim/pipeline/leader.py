@@ -11,6 +11,7 @@ from ringrift.node.controllers import (
     build_controllers,
     create_lease_table,
 )
+from ringrift.node.raft import autopilot
 from ringrift.node.raft.autopilot import LeadershipTransfer, plan_voter_change
 from ringrift.sim.pipeline.cluster import Cluster
 from ringrift.wire.views import ModelsView
@@ -37,7 +38,13 @@ class Leader:
         self._cluster = cluster
         self._leases = create_lease_table(cluster.settings)
         rng = random.Random(cluster.rng.getrandbits(64))
-        self._controllers = build_controllers(cluster.settings, self._leases, rng)
+        upgrade = Controller(
+            autopilot.NAME,
+            "state format upgrade",
+            cluster.settings.node.eviction_interval_s,
+            lambda ctx: autopilot.plan_format_upgrade(ctx.state, ctx.unreachable()),
+        )
+        self._controllers = [upgrade, *build_controllers(cluster.settings, self._leases, rng)]
         self._allocator = ShareAllocator()
         self._shares = NO_SHARES
         self._shares_interval_s = shares_interval_s

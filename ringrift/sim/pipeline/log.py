@@ -95,6 +95,10 @@ class Log:
         command = c.OpenSession(owner=proposer.node, boot=proposer.boot)
         return self._submit(proposer.node, command, NO_SESSION, 0)
 
+    def create(self, voter: str, state_format: int) -> None:
+        """Append the first entry of a new cluster."""
+        self._append(voter, c.ChangeVoters(format=state_format), NO_SESSION, 0, (voter,))
+
     def change_voters(self, voters: Voters) -> None:
         self._append(self.leader, c.ChangeVoters(), NO_SESSION, 0, voters)
 

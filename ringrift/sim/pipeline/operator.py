@@ -12,7 +12,6 @@ from ringrift.base.clock import SystemClock
 from ringrift.cluster.pipeline.evaluation.evidence import MODELS_PER_FILE
 from ringrift.cluster.pipeline.training.retirement import MAX_KEPT_MODELS
 from ringrift.cluster.state.commands import Command, CommandError
-from ringrift.cluster.state.formats import KNOWN_ANSWERS
 from ringrift.cluster.state.work import SelfplayWork
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.net.access import RequestError
@@ -176,10 +175,9 @@ class Operator:
         self.submit(a.RestartNode(self._pick_worker().name), node=self._pick_node())
 
     def _restart_after_failed_check(self) -> None:
-        if self._cluster.log.format >= KNOWN_ANSWERS:
-            worker = self._pick_worker()
-            worker.fail_check()
-            self._submit_later(a.RestartNode(worker.name))
+        worker = self._pick_worker()
+        worker.fail_check()
+        self._submit_later(a.RestartNode(worker.name))
 
     def _record_action(self) -> None:
         self.submit(a.RecordAction("restarted a service over SSH"), node=self._pick_node())

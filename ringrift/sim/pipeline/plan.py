@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, get_args
 
 from ringrift.base.format import format_duration
-from ringrift.cluster.state.formats import NEWEST, UPGRADE_SOURCES
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 
 Scenario = Literal[
     "churn",
@@ -102,8 +102,7 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
     term_s = 3600.0
     if is_large:
         stay_s = term_s = 4 * 3600.0
-    released = UPGRADE_SOURCES[seed // len(SCENARIOS) % len(UPGRADE_SOURCES)]
-    first_format = rng.choice((released, released, NEWEST, NEWEST))
+    first_format = rng.choice((MIN_WORKING_FORMAT, MIN_WORKING_FORMAT, NEWEST, NEWEST))
     gpu_workers = rng.choice((0, 0, 0, 0, 1, workers))
     return Plan(
         scenario=scenario,

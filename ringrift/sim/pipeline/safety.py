@@ -1,13 +1,8 @@
-"""The invariants that every log entry must preserve.
-
-Older state formats lack the defenses that most of these rules describe, so they apply only from
-`formats.FROZEN_MATCHES`.
-"""
+"""The invariants that every log entry must preserve."""
 
 from typing import Final
 
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import FROZEN_MATCHES, PANELS
 from ringrift.cluster.state.models import Model
 from ringrift.cluster.state.results import Applied, Queued, Refused
 from ringrift.cluster.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork
@@ -96,7 +91,7 @@ class SafetyChecker:
 
     def _check_certificate(self, command: c.Promote | c.Reject) -> None:
         log = self._cluster.log
-        if self._cluster.plan.consensus != "required" or log.format < PANELS:
+        if self._cluster.plan.consensus != "required":
             return
         text = f"model {command.model[:8]} was promoted without a valid certificate."
         violation = log.build_violation("required promotions are certified", text)
@@ -115,7 +110,7 @@ class SafetyChecker:
 
     def _check_frozen(self, model: Model) -> None:
         log = self._cluster.log
-        if model.verdict is None or log.format < FROZEN_MATCHES:
+        if model.verdict is None:
             return
         matches = {
             key: match for key, match in model.matches.items() if not key.startswith(RATING_PREFIX)
@@ -127,7 +122,7 @@ class SafetyChecker:
     def _check_proposer(self, node: str, command: c.Command, item: int) -> None:
         log = self._cluster.log
         work = log.state.work.rows[item].payload
-        if log.format < FROZEN_MATCHES or log.state.members.rows[node].role == "voter":
+        if log.state.members.rows[node].role == "voter":
             return
         if isinstance(work, EvaluationWork) and not work.rating and node != log.leader:
             kind = "panel task" if work.task else "promotion match"

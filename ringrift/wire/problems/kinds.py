@@ -165,6 +165,14 @@ CLOCK_SKEW = _node(
     escalate_after_s=NEGLECTED_S,
     check="clocks",
 )
+FORMAT_TOO_OLD = ProblemKind(
+    "format_too_old",
+    "problem",
+    "the upgrade is not finished",
+    "The cluster uses a state format that this release only reads and upgrades.",
+    effect="upgraded nodes run no jobs, and an upgraded leader assigns none",
+    report_after_s=5.0,
+)
 FORMAT_HELD = ProblemKind(
     "format_held",
     "warning",

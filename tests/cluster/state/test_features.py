@@ -10,6 +10,7 @@ FORMAT_READERS = (
     "node/api/views.py",  # Reports the active format.
     "node/health/upgrade.py",  # Reports the progress of an upgrade.
     "node/health/detectors/format_hold.py",  # Names the format that is held.
+    "node/health/detectors/old_format.py",  # Names the format that is too old.
     "node/lifecycle/member.py",  # Announces the supported format.
     "node/raft/autopilot.py",  # Raises the format.
     "node/lifecycle/format_snapshot.py",  # Names the file after the format.
@@ -18,7 +19,10 @@ FORMAT_READERS = (
 
 
 def test_other_packages_use_features_instead_of_format_numbers() -> None:
-    names = {name for name, value in vars(formats).items() if type(value) is int} - {"NEWEST"}
+    names = {name for name, value in vars(formats).items() if type(value) is int} - {
+        "NEWEST",
+        "MIN_WORKING_FORMAT",
+    }
     constant = re.compile(rf"formats(\.| import (\([^)]*|[^\n]*))\b({'|'.join(names)})\b")
     offenders: list[str] = []
     for path in (ROOT / "ringrift").rglob("*.py"):
@@ -33,6 +37,6 @@ def test_other_packages_use_features_instead_of_format_numbers() -> None:
 
 
 def test_feature_begins_with_its_format() -> None:
-    assert not Features(formats.PANELS - 1).panels
-    assert Features(formats.PANELS).panels
-    assert Features.panels.since == formats.PANELS
+    assert not Features(formats.STORED_TITLES - 1).stored_titles
+    assert Features(formats.STORED_TITLES).stored_titles
+    assert Features.stored_titles.since == formats.STORED_TITLES

@@ -11,10 +11,7 @@ from ringrift.cluster.pipeline.cluster.devices import LARGE_MODEL_BYTES
 from ringrift.cluster.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.commands import Command
-from ringrift.cluster.state.formats import (
-    NEWEST,
-    PANELS,
-)
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT
 from ringrift.cluster.state.models import Imported
 from ringrift.cluster.state.work import EvaluationWork, SelfplayWork, TrainingWork
 from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
@@ -463,16 +460,24 @@ async def test_import_requires_local_files() -> None:
         await make_handler(ledger).act(replace(network, config="square8_2p"))
 
 
-@pytest.mark.parametrize(
-    "state_format", [pytest.param(PANELS, marks=pytest.mark.compatibility), NEWEST]
-)
-async def test_import_records_the_architecture(state_format: int) -> None:
+async def test_import_records_the_architecture() -> None:
     async def read_architecture(sha256: str) -> str:
         return "4 × 48"
 
-    ledger = Ledger.bootstrap(state_format)
+    ledger = Ledger.bootstrap()
     handler = make_handler(ledger)
     handler.read_architecture = read_architecture
     await handler.act(ImportNetwork("hex8_2p", sha(8), "laptop"))
     recorded = ledger.state.models.rows[sha(8)].imported.architecture or None
-    assert recorded == ("4 × 48" if state_format == NEWEST else None)
+    assert recorded == "4 × 48"
+
+
+@pytest.mark.compatibility
+async def test_old_state_format_allows_only_the_actions_that_finish_an_upgrade() -> None:
+    ledger = Ledger.bootstrap(MIN_WORKING_FORMAT - 1)
+    handler = make_handler(ledger)
+    with pytest.raises(RequestError, match="Finish the upgrade"):
+        await handler.act(SetConfigMode("hex8_2p", "paused"))
+    assert ledger.state.configs.is_active("hex8_2p")
+    await handler.act(SetNodeMode("n", "draining"))
+    assert ledger.state.members.rows["n"].mode == "draining"

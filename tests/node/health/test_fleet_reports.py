@@ -2,8 +2,9 @@
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
-from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
@@ -146,3 +147,16 @@ def test_watcher_is_missed_until_its_report_is_withdrawn():
     old = {"a": received(*(each.report for each in inbox.list_reports()), age_s=1e6)}
     assert list_kinds(monitor.run(2, reports=old)) == {"watch_absent"}
     assert not monitor.run(2, reports=old | {"b": received(FleetReport("watch", 60))}).problems
+
+
+def test_format_below_the_working_minimum_names_the_outdated_nodes():
+    monitor = Monitor()
+    assert "format_too_old" not in list_kinds(monitor.run(10))
+    old = MIN_WORKING_FORMAT - 1
+    state = monitor.ledger.state
+    state.parameters.rows["cluster"] = replace(state.parameters.current, format=old)
+    row = state.members.rows["x"]
+    state.members.rows["x"] = replace(row, boot_record=replace(row.boot_record, supports=old))
+    (problem,) = (it for it in monitor.run(10).problems if it.kind == "format_too_old")
+    assert f"state format {old}" in problem.because
+    assert problem.fix[0].text.startswith("Upgrade x,")

@@ -122,7 +122,7 @@ async def test_joining_node_is_admitted_with_its_own_key(
         assert saved is not None
         assert (row.key, row.role) == (saved.subject.fingerprint, role)
         assert saved.subject.node == identity.node_id
-        assert identity == Identity(identity.node_id, "ab" * 16, 0, votes=role == "voter")
+        assert identity == Identity(identity.node_id, "ab" * 16, 0, role == "voter", "lan")
         assert (paths.log / "vote").exists() == (role == "voter")
         assert load_seeds(paths) == reply.voters
         with pytest.raises(PathError, match="already belongs"):

@@ -6,6 +6,7 @@ import pytest
 
 from ringrift.base.disk import DiskFullError
 from ringrift.cluster.state.commands import ChangeVoters, encode_command
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
     RECOVERY_BATCH_ENTRIES,
@@ -46,9 +47,12 @@ def test_bootstrap_writes_voters_as_first_entry() -> None:
     disk.crash()
     _, recovered = Storage.recover(disk, CLUSTER_ID, "b")
     assert (recovered.hard_state, recovered.origin) == (HardState(1), SnapshotMetadata())
-    first = Entry(1, 1, 0, 0, 0, encode_command(ChangeVoters()), VOTERS)
+    first = Entry(
+        1, 1, 0, 0, 0, encode_command(ChangeVoters(format=NEWEST, timing="local")), VOTERS
+    )
     assert recovered.entries == [first]
     assert recovered.state.apply(first).index == 1
+    assert recovered.state.parameters.rows["cluster"].format == NEWEST
     other = make_disk(1)
     bootstrap_storage(other, CLUSTER_ID, "a", VOTERS)
     assert other.read(f"{1:020d}.log") == disk.read(f"{1:020d}.log")

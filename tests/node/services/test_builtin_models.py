@@ -21,9 +21,8 @@ from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import LOOKAHEAD_VERSION_2, NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.node.api.references import read_builtin_model
-from ringrift.node.net.access import RequestError
 from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.settings.profile import list_builtin_profiles, load_settings
 from ringrift.settings.schema import PipelineSettings, Settings
@@ -106,7 +105,7 @@ def test_other_architecture_trains_from_scratch_on_its_games():
     import_model(ledger, sha(1))
     assert [command.model for command in choose_selfplay_models(ledger.state)] == [sha(1)]
     settings = replace(SETTINGS, network="tiny")
-    assert select_lineage(ledger.state, CONFIG, settings, frozenset()) == ([], "tiny")
+    assert select_lineage(ledger.state, CONFIG, settings) == ([], "tiny")
 
 
 def test_missing_file_is_reported_and_does_not_block_other_configurations(monkeypatch, tmp_path):
@@ -164,14 +163,6 @@ def test_challenge_waits_for_the_end_of_an_upgrade():
     ledger = new_cluster(NEWEST - 1)
     ledger.publish(1)
     assert list_configs_behind_builtin(ledger.state, SETTINGS, {}) == []
-
-
-@pytest.mark.compatibility
-def test_cluster_whose_nodes_may_not_load_the_model_refuses_it():
-    ledger = new_cluster(LOOKAHEAD_VERSION_2 - 1)
-    with pytest.raises(RequestError, match=f"format {LOOKAHEAD_VERSION_2}"):
-        perform(ledger, SetChampion(CONFIG, builtin.NAME))
-    assert not ledger.state.models.rows
 
 
 def test_only_promotion_imports_it_into_an_existing_cluster():

@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import KNOWN_ANSWERS, NEWEST
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.worker import answer_check, check_monitor
 from ringrift.node.worker.admission import Slots
@@ -144,18 +143,6 @@ async def test_crashing_check_warns_without_quarantining_the_node(
         assert monitor.wrong_answer is None and not node.is_quarantined
 
 
-async def test_failure_is_recorded_once_the_format_allows_it(node: Node, autojump_clock) -> None:
-    node.ledger = Ledger.bootstrap(KNOWN_ANSWERS - 1)
-    node.failure = NOISE
-    async with node.run() as monitor:
-        await trio.sleep(FIRST_CHECK_S + 10)
-        assert monitor.wrong_answer and node.record.problem.severity == "problem"
-        node.ledger.do(join_command("n"))
-        node.ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
-        await trio.sleep(10)
-        assert node.is_quarantined and node.record.problem is None
-
-
 async def test_busy_gpu_does_not_hide_a_wrong_one(tmp_path: Path, monkeypatch) -> None:
     async def run_stages(_command, stages, _directory, gpu: str) -> list[StageResult]:
         cause = {"a": "gpu_busy", "b": "wrong_answer"}.get(gpu)
@@ -240,11 +227,8 @@ async def test_failure_is_recorded_after_a_restart(node: Node, uptime_s, autojum
         assert len(node.ledger.state.shards.dropped(CONFIG)) == 1
 
 
-@pytest.mark.compatibility
-@pytest.mark.parametrize("reason", ["recorded", "accepted", "old format", "damaged"])
+@pytest.mark.parametrize("reason", ["recorded", "accepted", "damaged"])
 async def test_obsolete_failure_does_not_stop_the_node(node: Node, reason, autojump_clock) -> None:
-    if reason == "old format":
-        node.ledger = Ledger.bootstrap(KNOWN_ANSWERS - 1)
     await fail_without_a_leader(node)
     if reason == "recorded":
         node.ledger.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="noise"))

@@ -16,7 +16,7 @@ from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.cluster.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import NEWEST, RESULT_CODES, require
+from ringrift.cluster.state.formats import NEWEST, require
 from ringrift.node.health.resilience import MemoryEmergency
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.worker.admission import Admission, Slots
@@ -215,16 +215,6 @@ async def test_added_configuration_does_not_inherit_the_backoff(
         site.settings = replace(site.settings, configs=(BROKEN, HEALTHY))
         await trio.sleep(2 * JOB_S)
         assert site.completed[HEALTHY]
-
-
-@pytest.mark.compatibility
-async def test_earlier_state_format_uses_one_breaker_per_kind(
-    open_site, autojump_clock: MockClock
-) -> None:
-    async with open_site(state_format=RESULT_CODES) as site:
-        site.broken = {BROKEN, HEALTHY}
-        await trio.sleep(60)
-        assert site.list_tripped() == {"selfplay"}
 
 
 async def test_emergency_sheds_the_newest_job_once_per_sample(

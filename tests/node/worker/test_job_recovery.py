@@ -14,8 +14,6 @@ import trio
 
 from ringrift.base.clock import SystemClock, ThreadRunner
 from ringrift.cluster.state.commands import Command, RegisterShard
-from ringrift.cluster.state.features import Features
-from ringrift.cluster.state.formats import LEARNING_CONTROLS, NEWEST, SHARD_QUALITY
 from ringrift.cluster.state.results import Refused, ShardKept
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
@@ -65,7 +63,7 @@ class FakeWorkspace:
         kept = ShardKept(command.shard.sha256, late=True)
         return CommitResult(1, Refused("overlapping games") if self.refuse else kept)
 
-    async def recover_all(self, state_format: int = NEWEST) -> int:
+    async def recover_all(self) -> int:
         settings = WorkerSettings(stop_grace_s=0.3)
         with trio.fail_after(180):
             return await JobRecovery(
@@ -74,7 +72,6 @@ class FakeWorkspace:
                 SystemClock(),
                 ThreadRunner(2),
                 self.propose,
-                features=lambda: Features(state_format),
             ).recover_all()
 
 
@@ -102,10 +99,7 @@ async def test_shards_are_registered_under_original_claim(tmp_path: Path, power:
     assert list(list_claim_directories(workspace.directory)) == []
 
 
-@pytest.mark.parametrize("state_format", [SHARD_QUALITY - 1, SHARD_QUALITY, LEARNING_CONTROLS])
-async def test_recovered_shard_has_the_metrics_that_the_format_allows(
-    tmp_path: Path, state_format: int
-) -> None:
+async def test_recovered_shard_has_its_metrics(tmp_path: Path) -> None:
     workspace = FakeWorkspace(tmp_path)
     claim_dir = claim_directory(workspace.directory, 7, 12)
     claim_dir.create()
@@ -116,10 +110,9 @@ async def test_recovered_shard_has_the_metrics_that_the_format_allows(
     write_packed_shard(
         claim_dir.out, header, [pack_as(PackedGame, game) for game in games], quality, stats
     )
-    await workspace.recover_all(state_format)
+    await workspace.recover_all()
     facts = workspace.proposed[0].shard
-    assert (facts.quality == quality) == (state_format >= SHARD_QUALITY)
-    assert (facts.stats == stats) == (state_format >= LEARNING_CONTROLS)
+    assert (facts.quality, facts.stats) == (quality, stats)
 
 
 async def test_interrupted_recovery_is_retried_on_next_boot(tmp_path: Path) -> None:

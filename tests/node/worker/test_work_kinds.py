@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import asdict
 
 from ringrift.cluster.state.features import Features
-from ringrift.cluster.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS, NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.work import (
     EqualTime,
     EvaluationOutcome,
@@ -87,12 +87,8 @@ def build_job(
     return get_handler(item).build_job(item.payload, context)
 
 
-def validate(
-    job: JobSpec, result: object, games: int, out_dir: Path = OUT, state_format: int = NEWEST
-) -> Outcome:
-    context = ResultContext(
-        out_dir=out_dir, features=Features(state_format), registered_games=games
-    )
+def validate(job: JobSpec, result: object, games: int, out_dir: Path = OUT) -> Outcome:
+    context = ResultContext(out_dir=out_dir, registered_games=games)
     return HANDLERS[job_kind(job)].validate_result(job, result, context)
 
 
@@ -263,15 +259,12 @@ def test_rating_match_has_fresh_unfiltered_openings() -> None:
     assert rating.seed != test.seed and len(rating.seed) <= 64
 
 
-def test_partial_match_is_accepted_only_if_state_format_supports_it() -> None:
+def test_partial_match_is_accepted() -> None:
     job, handler = build_job(item(EVALUATION)), HANDLERS["evaluation"]
     result = EvaluationDone("random-1", (2, 1, 2), 2, 3, 6, 1.0)
-    assert handler.accepts_partial_result(result, Features(LEARNING_CONTROLS))
-    assert not handler.accepts_partial_result(None, Features(LEARNING_CONTROLS))
-    assert not handler.accepts_partial_result(result, Features(LEARNING_CONTROLS - 1))
-    assert validate(job, result, 0, OUT, LEARNING_CONTROLS) == EvaluationOutcome.from_result(result)
-    with pytest.raises(JobError):
-        validate(job, result, 0, OUT, LEARNING_CONTROLS - 1)
+    assert handler.accepts_partial_result(result)
+    assert not handler.accepts_partial_result(None)
+    assert validate(job, result, 0) == EvaluationOutcome.from_result(result)
 
 
 @pytest.mark.parametrize(
@@ -305,7 +298,7 @@ def test_missing_input_raises_job_error(work: Item) -> None:
         build_job(work)
 
 
-def test_architecture_is_recorded_only_if_state_format_supports_it(tmp_path: Path) -> None:
+def test_architecture_is_read_from_the_model_file(tmp_path: Path) -> None:
     metadata = json.dumps({"architecture": {"blocks": 6, "channels": 160, "attention": 5}})
     header = json.dumps({"__metadata__": {"ringrift": metadata}}).encode()
     outcome = TrainingOutcome.from_result(training_result())
@@ -313,10 +306,9 @@ def test_architecture_is_recorded_only_if_state_format_supports_it(tmp_path: Pat
         len(header).to_bytes(8, "little") + header
     )
     job = build_job(item(TRAINING))
-    named = validate(job, training_result(), 0, tmp_path, ARCHITECTURE_NAMES)
+    named = validate(job, training_result(), 0, tmp_path)
     assert isinstance(named, TrainingOutcome) and named.architecture == "6 × 160, 5 attention"
-    assert validate(job, training_result(), 0, tmp_path, ARCHITECTURE_NAMES - 1) == outcome
-    assert validate(job, training_result(), 0, tmp_path / "missing", ARCHITECTURE_NAMES) == outcome
+    assert validate(job, training_result(), 0, tmp_path / "missing").architecture is None
 
 
 def test_shard_from_wrong_run_or_kind_is_rejected() -> None:

@@ -8,8 +8,10 @@ from trio.testing import MockClock
 
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Queued
+from ringrift.node.raft.storage import bootstrap_storage
 from tests.node.raft.test_single_voter import (
     ADD,
+    CLUSTER_ID,
     CountingDisk,
     open_session,
     open_voter,
@@ -23,7 +25,9 @@ async def test_command_that_needs_a_newer_state_format_is_rejected(
 ) -> None:
     bounds("ringrift.cluster.state.formats", NEWEST=2)
     bounds("ringrift.cluster.state.formats", SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
-    replica = await open_voter(CountingDisk())
+    disk = CountingDisk()
+    bootstrap_storage(disk, CLUSTER_ID, "n", ("n",), state_format=1)
+    replica = await open_voter(disk)
     unset = replace(ADD, payload=replace(SELFPLAY, weights=UNSET))
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)

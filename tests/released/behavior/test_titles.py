@@ -1,6 +1,5 @@
-"""A cluster keeps its titles and tests while it waits for format 18, and as it upgrades."""
+"""A cluster keeps its titles and tests as it upgrades to format 18."""
 
-import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -28,7 +27,7 @@ def test_small_champion_gets_the_cpu_title_with_its_history():
     cluster = Cluster(TITLES)
     first = cluster.row.champion
     second = cluster.train()[""]
-    evaluate(cluster, beaten={first})
+    cluster.promote(second)
     assert cluster.row.cpu_champion is UNSET
     assert find_cpu_champion(cluster.state, cluster.row).sha256 == second
     upgrade(cluster)
@@ -36,8 +35,7 @@ def test_small_champion_gets_the_cpu_title_with_its_history():
     assert [title[:2] for title in titles.values()] == [(second, (first,))] * 2
 
 
-@pytest.mark.parametrize("is_finalized", [False, True])
-def test_separate_holders_keep_their_histories_and_the_test_in_progress(is_finalized):
+def test_separate_holders_keep_their_histories_and_the_test_in_progress():
     cluster = Cluster(TITLES)
     older = cluster.row.champion
     cluster.promote(cluster.train()[""])
@@ -48,18 +46,17 @@ def test_separate_holders_keep_their_histories_and_the_test_in_progress(is_final
     evaluate(cluster, beaten={first})
     champion, served = cluster.row.champion, cluster.row.cpu_champion
     candidate = cluster.train(GPU_GONE)[""]
-    (chunk,) = schedule_evaluations(cluster.state, SETTINGS)
+    *_, chunk = schedule_evaluations(cluster.state, SETTINGS)
     item = cluster.do(chunk).item
     claim = cluster.ledger.claim().claim
     cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(4, 10, 6)))
 
-    if is_finalized:
-        upgrade(cluster)
-        assert [title[:2] for title in get_titles(cluster.state.configs, CONFIG).values()] == [
-            (champion, (older, first)),
-            (served, (older, first)),
-        ]
-    (chunk,) = plan_matches(cluster.state, SETTINGS)
+    upgrade(cluster)
+    assert [title[:2] for title in get_titles(cluster.state.configs, CONFIG).values()] == [
+        (champion, (older, first)),
+        (served, (older, first)),
+    ]
+    *_, chunk = plan_matches(cluster.state, SETTINGS)
     assert (chunk.payload.opponent, chunk.payload.first_opening) == (served, 20)
     evaluate(cluster, beaten={served})
     assert (cluster.row.champion, cluster.row.cpu_champion) == (champion, candidate)

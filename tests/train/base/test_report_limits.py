@@ -6,8 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cluster.state import reports
-from ringrift.cluster.state.features import Features
-from ringrift.cluster.state.formats import NEWEST
 from ringrift.engine.baselines import BASELINES
 from ringrift.engine.config import CONFIGS
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
@@ -37,8 +35,6 @@ def test_stopped_and_resumed_jobs_write_valid_shards(tmp_path: Path, config: str
     assert len(shards) >= resumed.games
     for line in shards:
         facts = SelfplayHandler().describe_shard(resumed, line)
-        assert (
-            reports.check_shard(add_shard_metrics(facts, Path(line.path), Features(NEWEST))) is None
-        )
+        assert reports.check_shard(add_shard_metrics(facts, Path(line.path))) is None
         longer = replace(facts, decisions=MARGIN * facts.decisions, steps=MARGIN * facts.steps)
         assert reports.check_shard(longer) is None

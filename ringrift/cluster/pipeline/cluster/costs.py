@@ -67,7 +67,7 @@ def size_training_job(state: ClusterState, item: AddWork, unreachable: AbstractS
         if parent is None or work.preset
         else parent.provenance.bytes / _BYTES_PER_PARAMETER
     )
-    if not state.features.training_tracks or parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:
+    if parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:
         return item
     cells = Config.parse(item.config).board_spec.cells
     per_parameter = TRAINING_WEIGHT_COPIES * _BYTES_PER_PARAMETER
@@ -96,7 +96,7 @@ def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]
     models = [model for model in (candidate, opponent) if model is not None]
     prefers_gpu = any(is_gpu_model(state, model) for model in models)
     size = [0 if model is None else model.provenance.bytes for model in (candidate, opponent)]
-    if not state.features.training_tracks or not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
+    if not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
         return item
     parsed = Config.parse(config)
     totals = state.shards.selfplay_totals_for(config)

@@ -24,8 +24,6 @@ class MemberExpiry:
         now: float,
     ) -> list[Command]:
         """Return a `LeaveCluster` for each ephemeral member absent for `timeout_s`."""
-        if not state.features.departures:
-            return []
         absent = {
             (term, row.id, row.boot): timeout_s
             for row in state.members.nodes()

@@ -249,9 +249,7 @@ class LeaseTable:
 def _can_fall_back_to_cpu(state: ClusterState, item: Item) -> bool:
     """Return whether an item requires a GPU but could run on a CPU."""
     work = item.payload
-    return item.needs.gpu and not (
-        isinstance(work, TrainingWork) and is_gpu_only(state, item.config, work, item.timeout_s)
-    )
+    return item.needs.gpu and not (isinstance(work, TrainingWork) and is_gpu_only(work))
 
 
 def _is_stranded(state: ClusterState, item: Item, unreachable: AbstractSet[str]) -> bool:

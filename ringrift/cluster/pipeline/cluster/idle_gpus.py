@@ -28,8 +28,6 @@ def explain_idle_gpu(state: ClusterState, settings: PipelineSettings, node: Memb
     generators = [state.models.rows[row.generator] for row in rows if row.generator]
     if any(is_gpu_model(state, model) for model in generators):
         return "waiting for self-play with a GPU model"
-    if not state.features.training_tracks:
-        return "a larger model is trained once all nodes are upgraded"
     if not allows_gpu_track(settings):
         return f"pipeline.network pins {settings.network}, so no larger model is trained"
     for row in rows:

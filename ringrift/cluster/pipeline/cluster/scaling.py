@@ -54,10 +54,6 @@ _TUNED_WIDTH: Final = 32
 """The channel count that the default learning rate was tuned for."""
 
 
-def _is_enabled(state: ClusterState, settings: PipelineSettings) -> bool:
-    return settings.scale_with_throughput and state.features.measured_speeds
-
-
 def _measure_simulation_rate(state: ClusterState, config: str) -> float:
     """Return the recent simulations per second of full searches, or 0 if that is unknown."""
     recent = islice(state.shards.newest_first(config, archive=False), MAX_SKIPPED_IMPORTS)
@@ -106,7 +102,7 @@ def scale_settings(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> PipelineSettings:
     """Return the settings with the cadence, window, item size and search budget scaled."""
-    rate = _measure_simulation_rate(state, config) if _is_enabled(state, settings) else 0.0
+    rate = _measure_simulation_rate(state, config) if settings.scale_with_throughput else 0.0
     is_deep = rate > 0 and is_mature(state, config, settings)
     scale = _convert_to_scale(rate * (BEST_FIRST_COST if is_deep else 1), settings)
     if scale == 1:
@@ -139,7 +135,7 @@ def scale_batch_size(
     state: ClusterState, config: str, settings: PipelineSettings, unavailable: AbstractSet[str]
 ) -> int:
     """Return the batch size of a `scout` network, which decides the number of its threads."""
-    if not settings.scale_with_throughput or not state.features.training_threads:
+    if not settings.scale_with_throughput:
         return settings.batch_size
     playing = sum(item.claim is not None for item in state.work.live(config, "selfplay"))
     nodes = (it for it in state.members.nodes() if it.is_schedulable and it.id not in unavailable)
@@ -194,7 +190,7 @@ def scale_learning_rate(
     Adam's best rate grows with the square root of the batch size (Malladi et al. 2022) and falls in
     proportion to the network's width (Yang et al. 2022). It also halves after each plateau.
     """
-    if not _is_enabled(state, settings):
+    if not settings.scale_with_throughput:
         return work
     factor = math.sqrt(work.batch_size / settings.batch_size)
     factor *= get_width_factor(preset)

@@ -43,7 +43,7 @@ def is_gpu_model(state: ClusterState, model: Model) -> bool:
 def can_serve_on_cpu(state: ClusterState, model: Model) -> bool:
     """Return whether a model is fast enough for the CPU title, whichever device trained it."""
     is_fast = find_preset(architecture_name(model)) in SERVABLE_PRESETS
-    return (is_fast and state.features.titles) or not is_gpu_model(state, model)
+    return is_fast or not is_gpu_model(state, model)
 
 
 def find_track(state: ClusterState, model: Model) -> str:
@@ -88,7 +88,7 @@ def list_active_tracks(
     state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
 ) -> list[str]:
     """Return the tracks to train. The others start once the configuration has a first model."""
-    if not state.features.training_tracks or not state.configs.rows[config].generation:
+    if not state.configs.rows[config].generation:
         return [MAIN_TRACK]
     tracks = [MAIN_TRACK]
     if allows_gpu_track(settings) and has_gpu_node(state, "training", unreachable):

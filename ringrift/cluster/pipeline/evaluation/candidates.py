@@ -184,7 +184,7 @@ class Candidates:
         is_recorded = (title, holder) in self._state.models.title_tests.get(
             model.sha256, {}
         ).items()
-        if not commands or is_recorded or not self._state.features.stored_titles:
+        if not commands or is_recorded:
             return commands
         start = StartTest(config=model.config, model=model.sha256, title=title, holder=holder)
         return [start, *commands]
@@ -235,7 +235,7 @@ class Candidates:
                 model=model.sha256,
                 previous=loser.sha256,
                 reason=str(verdict.reason),
-                verdict=verdict if verdict.evidence or state.features.stored_titles else UNSET,
+                verdict=verdict,
             )
         )
         if loser.verdict is None:

@@ -59,9 +59,7 @@ def _choose_title(state: ClusterState, model: Model) -> TitleName:
         return CPU_CHAMPION
     if (tests := state.models.title_tests.get(model.sha256)) is not None:
         return CPU_CHAMPION if tests.get(CPU_CHAMPION) == served.sha256 else CHAMPION
-    can_try = (
-        state.features.stored_titles and can_serve_on_cpu(state, model) and not _has_played(model)
-    )
+    can_try = can_serve_on_cpu(state, model) and not _has_played(model)
     return CPU_CHAMPION if can_try and _is_due_for_cpu_title(state, model, served) else CHAMPION
 
 

@@ -126,9 +126,6 @@ class Evaluators:
         A failing node can prove itself in an uncertified test. If consensus is required there is no
         such test, so it is seated when it is due another attempt.
         """
-        champion = self.state.configs.rows[model.config].champion
-        if not self.state.features.titles and find_challenge(self.state, model).holder != champion:
-            return []
         is_required = self.settings.promotion.consensus == "required"
         return [
             row

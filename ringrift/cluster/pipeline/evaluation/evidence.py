@@ -30,8 +30,6 @@ def iter_unendorsed(state: ClusterState, root: str) -> Iterator[Evidence]:
     An endorsement is replaced if its voter has been revoked, or if it is under another root than
     the one with the fingerprint `root`.
     """
-    if not state.features.endorsements:
-        return
     for config in state.configs.rows:
         for model in reversed(state.models.with_verdict(config, "promoted")):
             verdict = model.verdict
@@ -49,8 +47,6 @@ def plan_evidence_file(
 ) -> PlannedFile | None:
     """Return the next file that `node` should write, if any. One file is pending at a time."""
     models = state.models
-    if not state.features.evidence_files:
-        return None
     pending = models.find_pending_evidence_file()
     if pending is not None and state.has_reachable_holder(pending.copies, unreachable):
         return None

@@ -58,7 +58,7 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
     Large boards use fewer, because their games cost over ten times more.
     """
     simulations = settings.evaluation_simulations
-    if not is_large_board(config) or not state.features.large_board_matches:
+    if not is_large_board(config):
         return simulations
     return min(simulations, max(MIN_SIMULATIONS, simulations // LARGE_BOARD_DIVISOR))
 
@@ -66,7 +66,7 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
 def needs_equal_time(state: ClusterState, challenge: Challenge) -> bool:
     """Return whether a test decides the CPU title between two architectures."""
     holder = state.models.rows.get(challenge.holder or "")
-    is_for_cpus = challenge.title == CPU_CHAMPION and state.features.titles
+    is_for_cpus = challenge.title == CPU_CHAMPION
     return is_for_cpus and holder is not None and architectures_differ(challenge.model, holder)
 
 

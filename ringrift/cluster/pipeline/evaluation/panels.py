@@ -31,8 +31,8 @@ from ringrift.stats.panel.evidence import collect_evidence
 from ringrift.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
 from ringrift.stats.panel.verdict import assess_evidence
 from ringrift.stats.promotion import HEURISTIC
-from ringrift.stats.sequential import LARGE_GAIN_TEST, SMALL_GAIN_TEST
-from ringrift.wire.job import INDEXED_SEED_PREFIX, SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
+from ringrift.stats.sequential import SMALL_GAIN_TEST
+from ringrift.wire.job import SERVED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,
     MIN_PANEL_SIZE,
@@ -81,9 +81,8 @@ class PanelSource:
         self._panel = self._state.panels.find_open(model.sha256)
         self._champion = challenge.holder
         self._is_required = self._settings.promotion.consensus == "required"
-        self._can_refill = self._state.features.panel_refills
         # Only the panels that opened before the upgrade to format 19 use a sequential test.
-        self._test = SMALL_GAIN_TEST if self._state.features.small_gains else LARGE_GAIN_TEST
+        self._test = SMALL_GAIN_TEST
 
     def plan(self) -> list[c.Command]:
         panel = self._panel
@@ -175,13 +174,8 @@ class PanelSource:
 
     def _draw_seed(self) -> str:
         """Return a seed whose prefix names the newest test and openings that all members know."""
-        features = self._state.features
-        prefixes = (
-            (SERVED_SEED_PREFIX, features.served_tests),
-            (UNDECIDED_SEED_PREFIX, features.undecided_openings),
-            (INDEXED_SEED_PREFIX, features.indexed_openings),
-        )
-        prefix = next((prefix for prefix, is_known in prefixes if is_known), "")
+        is_served = self._state.features.served_tests
+        prefix = SERVED_SEED_PREFIX if is_served else UNDECIDED_SEED_PREFIX
         return prefix + f"{self._rng.getrandbits(128):032x}"[len(prefix) :]
 
     def _start_next_step(self, panel: Panel) -> list[c.Command]:
@@ -330,7 +324,7 @@ class PanelSource:
     def _refill(self, panel: Panel, vacant: Iterable[int]) -> c.RefillSeats | None:
         """Return the command that gives as many seats as possible to healthy nodes, if any."""
         vacant = list(vacant)
-        if not vacant or not self._can_refill:
+        if not vacant:
             return None
         nodes = self._evaluators.list_seatable(self.model, panel.terms.seed)
         spares = {row.id: row.panel_key for row in nodes if self._evaluators.is_healthy(row)}
@@ -353,8 +347,8 @@ class PanelSource:
                 candidate=panel.terms.candidate,
                 panel=panel.id,
                 reason=reason,
-                nodes=nodes if self._can_refill else UNSET,
-                fall_back=not self._is_required if self._can_refill else UNSET,
+                nodes=nodes,
+                fall_back=not self._is_required,
             )
         ]
 

@@ -76,7 +76,7 @@ def schedule_rating_matches(
     unreachable: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
     """Queue a rating match for the first configuration that is idle and can afford one."""
-    if not state.features.rating_matches or models is None or not settings.rating_precision:
+    if models is None or not settings.rating_precision:
         return []
     ratings = {model.sha256: model.rating for model in models.models}
     for config in settings.configs:
@@ -206,7 +206,7 @@ def _list_curve_pairings(
 
 def _choose_anchor(state: ClusterState, model: Model, rating: RatingView) -> str:
     """Return the fixed player against which a game says most about a model."""
-    if rating.elo is None or not state.features.rating_anchors:
+    if rating.elo is None:
         return HEURISTIC
     # Ratings omit a model's matches against the heuristic once it has played an anchor.
     is_anchored = any(_count_rating_openings(model, name) for name in ANCHOR_SIMULATIONS)

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.cluster.pipeline.cluster.costs import place_matches, size_match
@@ -47,7 +46,6 @@ class UncertifiedSource:
         self._evaluators = evaluators
         self._state = evaluators.state
         self._pipeline = evaluators.settings.pipeline
-        self._features = self._state.features
         self._champion = challenge.holder
         self._wants_confirmation = evaluators.settings.promotion.consensus == "auto"
         self._seats = Config.parse(model.config).players
@@ -91,8 +89,6 @@ class UncertifiedSource:
         verdict = matches.convert_assessment(assessment, self._champion)
         if self._confirmation is not None:
             verdict = _add_confirmation(verdict, self._confirmation)
-        if not self._features.panels:
-            return verdict
         nodes = {item.claim.node for item, _ in self._matches if item.claim is not None}
         for tally in self._state.tallies.list_tallies(self.model.sha256):
             nodes.update(tally.nodes)
@@ -110,7 +106,7 @@ class UncertifiedSource:
         playing = {work.opponent for _, work in self._live}
         test = "continue" if champion in playing else self._test_verdict
         due = rules.required_opponents(champion, test)
-        if HEURISTIC in due and self._features.resumable_matches:
+        if HEURISTIC in due:
             return self._list_next_baseline()
         return tuple(name for name in due if name == champion or name not in self.model.matches)
 
@@ -140,7 +136,6 @@ class UncertifiedSource:
         """Whether the leader chooses the node for each match."""
         return (
             self._wants_confirmation
-            and self._features.panel_refills
             and bool(self._nodes)
             and (
                 self._evaluators.can_confirm(self.model)
@@ -167,7 +162,6 @@ class UncertifiedSource:
             self._pooled_result is not None
             and self._pooled_result.verdict == "accepted"
             and self._wants_confirmation
-            and self._features.panel_refills
             and self._evaluators.can_confirm(self.model)
         )
         if not is_required:
@@ -195,9 +189,6 @@ class UncertifiedSource:
         simulations = matches.choose_test_simulations(self._state, self._challenge, self._pipeline)
         work = EvaluationWork(self.model.sha256, self._champion, openings, simulations)
         running = [it.openings for _, it in self._live if it.opponent == self._champion]
-        if not self._features.partial_matches:
-            yield from () if running else [replace(work, openings=result.openings)]
-            return
         played = self._pooled_result.counted.openings
         limit = min(max_running, max(min_running, played // openings))
         starts = range(played + sum(running), played + result.openings_left, openings)
@@ -222,9 +213,8 @@ class UncertifiedSource:
     def _release_stranded_matches(self) -> list[Command]:
         """Offer the pending matches that their node cannot play to all nodes."""
         available = {row.id for row in self._nodes}
-        excused = True if self._features.excused_absences else UNSET
         return [
-            ReleaseWork(item=item.id, excused=excused)
+            ReleaseWork(item=item.id, excused=True)
             for item, _ in self._live
             if item.state == "pending" and item.target is not None and item.target not in available
         ]

@@ -162,9 +162,8 @@ def _measure_quality(state: ClusterState, config: str, inputs: FeedbackInputs) -
     """Train and play less when games are repetitive or their policy targets are uninformative."""
     estimate = inputs.quality.get(config)
     factor = 1.0 if estimate is None else estimate.factor
-    factors = list_intensity_factors(state, factor)
-    if state.features.job_options:
-        factors["share"] = factor
+    factors = list_intensity_factors(factor)
+    factors["share"] = factor
     before = None if estimate is None else estimate.dropped_from
     return FeedbackView(
         name="quality",
@@ -201,8 +200,6 @@ def _measure_exploration(
         on=False,
         adjustments={},
     )
-    if not state.features.job_options:
-        return replace(row, cause="inactive until all nodes are upgraded")
     losses = read_loss_history(state, config)
     triggers = find_triggers(state, config, losses, inputs.quality.get(config), regression)
     if not triggers and not losses.jobs:
@@ -375,8 +372,7 @@ def _measure_regression(
         drop = 100 * (Score(histogram).even - share)
         error = 100 * (high - share) / NORMAL_95
         age_s = _seconds_since_evaluation(state, challengers[0], inputs.now_ms)
-        if state.features.job_options:
-            regression = find_regression(challengers, champion)
+        regression = find_regression(challengers, champion)
     row = FeedbackView(
         name="regression",
         config=config,

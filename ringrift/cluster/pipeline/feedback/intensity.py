@@ -42,10 +42,7 @@ def adjust_training_job(
     """
     if settings.feedback_quality:
         quality = estimate_quality(state, config, settings, required_samples)
-        job = _scale(job, list_intensity_factors(state, quality.factor if quality else 1.0))
-    if not state.features.job_options:
-        return job
-    if settings.feedback_quality:
+        job = _scale(job, list_intensity_factors(quality.factor if quality else 1.0))
         window = [state.shards.rows[sha256] for sha256 in job.shards]
         kept = exclude_poor_shards(ShardScorer(state, config, settings), window)
         job = replace(job, shards=tuple(shard.facts.sha256 for shard in kept))
@@ -65,14 +62,12 @@ def adjust_training_job(
     return job
 
 
-def list_intensity_factors(state: ClusterState, intensity: float) -> dict[Adjustment, float]:
+def list_intensity_factors(intensity: float) -> dict[Adjustment, float]:
     """Return the multipliers that train at a fraction of the normal intensity.
 
     The batch size shrinks with the sample count, which keeps the number of optimizer steps. The
     learning rate follows the square root of the batch size, the usual scaling rule for Adam.
     """
-    if not state.features.job_options:
-        return {"sample_reuse": intensity}
     return {
         "sample_reuse": intensity,
         "batch_size": intensity,

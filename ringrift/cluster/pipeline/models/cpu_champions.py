@@ -15,7 +15,7 @@ NAME = "cpu-champion"
 
 
 def find_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | None:
-    """Return the served model. Older formats can leave its title vacant."""
+    """Return the served model. A stopped node's data in an older format can lack the title."""
     holder = find_holder(state, row.name, CPU_CHAMPION)
     if holder is not None or row.champion is None or state.features.stored_titles:
         return holder
@@ -38,8 +38,6 @@ def has_gpu_champion(state: ClusterState, config: str) -> bool:
 
 def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) -> list[Command]:
     """Return commands that fill the title without a match."""
-    if not state.features.cpu_champions:
-        return []
     commands: list[Command] = []
     for config, row in sorted(state.configs.rows.items()):
         current = get_title(state.configs, config, CPU_CHAMPION).holder
@@ -56,7 +54,7 @@ def _choose_holder(
 ) -> str | None:
     if not has_gpu_champion(state, row.name):
         # A large champion stops needing a GPU when the last GPU node is removed.
-        return row.champion if state.features.stored_titles else None
+        return row.champion
     holder = find_holder(state, row.name, CPU_CHAMPION)
     current = holder.sha256 if holder and can_serve_on_cpu(state, holder) else None
     if current in state.available_models(frozenset()):

@@ -43,7 +43,7 @@ class Trial(NamedTuple):
 def find_trial(state: ClusterState, config: str, settings: PipelineSettings) -> Trial | None:
     """Return the current or next trial, even if the loop is off, or None if there will be none."""
     served = find_holder(state, config, CPU_CHAMPION)
-    if served is None or not state.features.growth_trials or not allows_gpu_track(settings):
+    if served is None or not allows_gpu_track(settings):
         return None
     preset = _NEXT_STEP.get(find_preset(architecture_name(served)))
     if preset is None or preset in settings.extra_networks:

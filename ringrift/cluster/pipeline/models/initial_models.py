@@ -16,13 +16,8 @@ from ringrift.wire.views import TrendView
 
 
 def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSettings) -> list[str]:
-    """Return the active configurations whose first champion will be the built-in model.
-
-    Nodes of earlier releases would damage the model in its first training jobs, so a cluster that
-    includes one starts as that release does.
-    """
-    unstarted = [it for it in _list_builtin_configs(state, settings) if _is_unstarted(state, it)]
-    return unstarted if state.expected_features.builtin_models else []
+    """Return the active configurations whose first champion will be the built-in model."""
+    return [it for it in _list_builtin_configs(state, settings) if _is_unstarted(state, it)]
 
 
 def list_configs_behind_builtin(

@@ -7,7 +7,6 @@ from typing import cast
 
 from msgspec import UNSET, UnsetType
 
-from ringrift.cluster.pipeline.cluster.devices import can_start_preset
 from ringrift.cluster.pipeline.cluster.tracks import (
     DEFAULT_GPU_PRESET,
     allows_gpu_track,
@@ -29,7 +28,7 @@ from ringrift.cluster.state.work import GPU_TRACK, GROWTH_TRACK, MAIN_TRACK
 from ringrift.settings.schema import PipelineSettings
 from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import find_preset
+from ringrift.wire.presets import GPU_ONLY_PRESETS, find_preset
 
 MAX_LINEAGE_MODELS = 200
 """The newest models of a configuration that are always considered as training parents.
@@ -42,7 +41,6 @@ def select_lineage(
     state: ClusterState,
     config: str,
     settings: PipelineSettings,
-    unreachable: AbstractSet[str],
     track: str = MAIN_TRACK,
 ) -> tuple[list[Model], Preset | UnsetType]:
     """Return the possible training parents, and the preset to start from if there are none.
@@ -67,20 +65,20 @@ def select_lineage(
             models, preset = _select_secondary_lineage(models, recent, settings, track)
         is_replaced = bool(models) and is_replaced_by_import(state, models[-1])
         return [] if is_replaced and find_origin(state, config, track) else models, preset
-    if not state.features.preset_selection or (recent and architecture_name(recent[-1]) is None):
+    if recent and architecture_name(recent[-1]) is None:
         return models, UNSET
     served = find_holder(state, config, CPU_CHAMPION)
     has_grown = served is not None and served.track == GROWTH_TRACK and allows_gpu_track(settings)
     if (wanted := settings.network) and not has_grown:
         matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
-        if matching or can_start_preset(state, config, wanted, unreachable):
+        if matching or wanted not in GPU_ONLY_PRESETS:
             return matching, wanted
     # If another track's model is served, that track already trains its architecture.
     if served is not None and served in models and architecture_name(served):
         recent = [served]
     current = [model for model in models if not architectures_differ(model, recent[-1])]
     models = current if is_stored(state, current) else models
-    return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
+    return models, "scout"
 
 
 def find_origin(state: ClusterState, config: str, track: str) -> Model | None:
@@ -89,8 +87,6 @@ def find_origin(state: ClusterState, config: str, track: str) -> Model | None:
     Only the GPU track starts from a GPU model, which CPUs could not imitate in time. Before the
     first promotion, the self-play model takes the place of the title holder.
     """
-    if not state.features.inherited_weights:
-        return None
     is_on_gpu = track == GPU_TRACK
     holder = find_holder(state, config, CHAMPION if is_on_gpu else CPU_CHAMPION)
     player = state.configs.rows[config].get_selfplay_model(has_gpu=is_on_gpu)

@@ -39,7 +39,7 @@ def schedule_transfers(
     state: ClusterState, settings: PipelineSettings, unreachable: AbstractSet[str] = frozenset()
 ) -> list[Command]:
     """Queue a transfer for each configuration that has no model, or a much improved source."""
-    if not state.features.model_transfer or len(state.models.rows) >= MAX_MODELS:
+    if len(state.models.rows) >= MAX_MODELS:
         return []
     idle = [
         config
@@ -63,8 +63,7 @@ def schedule_transfers(
 def find_waiting_configs(state: ClusterState, settings: PipelineSettings) -> dict[str, str]:
     """Return the configurations whose self-play is delayed, and the source that each waits for."""
     unseeded = [name for name in _list_target_configs(state, settings) if _is_unseeded(state, name)]
-    # A new cluster raises its state format within moments of starting.
-    if not unseeded or not state.expected_features.model_transfer:
+    if not unseeded:
         return {}
     if ready := _list_ready_champions(state, settings, frozenset()):
         return {config: choose_source(config, ready).config for config in unseeded}
@@ -111,9 +110,7 @@ def build_transfer_item(config: str, source: Model, settings: PipelineSettings, 
 
 def _list_target_configs(state: ClusterState, settings: PipelineSettings) -> list[str]:
     """Return the configurations that may receive automatic transfers."""
-    pins_main_track = settings.network and not (
-        state.features.training_tracks and allows_gpu_track(settings)
-    )
+    pins_main_track = settings.network and not allows_gpu_track(settings)
     pins_other_network = pins_main_track and settings.network not in LOOKAHEAD_PRESETS
     if not settings.transfer or settings.warm_start or pins_other_network:
         return []

@@ -46,8 +46,6 @@ def compute_queue_allowances(
         slots: The slots of all schedulable nodes.
         blocked_slots: The result of `count_blocked_slots`.
     """
-    if not state.features.skipped_configs:
-        return {}
     # Leave part of the queue to the configurations that every node can run.
     max_pending = MAX_PENDING["selfplay"] // (len(blocked_slots) + 1)
     allowances: dict[str, int] = {}

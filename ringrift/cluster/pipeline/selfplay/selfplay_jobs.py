@@ -76,11 +76,7 @@ class SelfplayScheduler:
         ]
         if not any(member.is_schedulable for member in state.members.rows.values()):
             return commands
-        if (
-            state.full
-            or self._update_backpressure(state)
-            or _is_needed_upgrade_pending(state, settings)
-        ):
+        if state.full or self._update_backpressure(state):
             return commands
         blocked_slots = blocked_slots or {}
         wanted = slots * settings.selfplay_pending_per_slot
@@ -115,25 +111,12 @@ class SelfplayScheduler:
         return self._throttled
 
 
-def _is_needed_upgrade_pending(state: ClusterState, settings: PipelineSettings) -> bool:
-    """Return whether the state format is about to be upgraded to support the settings.
-
-    Items queued before the upgrade would be played without their teacher or options.
-    """
-    if _build_options(settings) != SelfplayOptions():
-        return not state.features.job_options and state.is_upgrading
-    return bool(settings.warm_start) and not state.features.warm_starts and state.is_upgrading
-
-
 def _build_largest_item(
     state: ClusterState, config: str, settings: PipelineSettings, shares: Shares
 ) -> AddWork:
     """Build a full-size self-play item, with a teacher if the configuration needs a warm start."""
     settings = scale_settings(state, config, settings)
-    if not state.features.job_options:
-        options = SelfplayOptions()
-    else:
-        options = _build_options(settings, compute_temperature_boost(shares.loops, config))
+    options = _build_options(settings, compute_temperature_boost(shares.loops, config))
     work = build_selfplay_item(config, settings, options, deep=is_mature(state, config, settings))
     if needs_warm_start(state, config, settings):
         return replace(work, payload=replace(work.payload, teacher=settings.warm_start))

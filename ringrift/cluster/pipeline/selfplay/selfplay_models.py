@@ -43,11 +43,7 @@ def choose_selfplay_models(
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
         models = [model for model in available if model.config == config]
-        if state.features.training_tracks:
-            chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
-        else:
-            chosen = _find_newest_eligible(state, row, list_eligible_models(models, row))
-            for_cpus = None
+        chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
         cpu_model = UNSET if for_cpus is None else for_cpus.sha256
         if chosen is not None and (chosen.sha256, cpu_model) != (row.generator, row.cpu_generator):
             reason = f"generation {chosen.generation} is the newest eligible model"

@@ -97,11 +97,9 @@ def estimate_shortfall(
     )
 
 
-def apply_fine_tuning(state: ClusterState, job: TrainingWork) -> TrainingWork:
-    """Return `job` as a fine-tuning job, if every node supports that."""
+def apply_fine_tuning(job: TrainingWork) -> TrainingWork:
+    """Return `job` as a fine-tuning job."""
     # The lower learning rate does not help while the statistics change.
-    if not state.features.fine_tuning:
-        return job
     return replace(job.with_fine_tuning(), learning_rate=job.learning_rate * LEARNING_RATE_FACTOR)
 
 

@@ -64,7 +64,7 @@ def retire(
 
     `crowded` has the nodes that are near their disk floor.
     """
-    if not state.features.retirement or not state.configs.rows:
+    if not state.configs.rows:
         return []
     config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
     cutoff_ms = now_ms - int(1000 * settings.undo_grace_s)
@@ -133,7 +133,7 @@ def _retire_shards(
     through = 0 if scheduled is UNSET else scheduled.through
     window_grew = bool(window) and window[0].index <= through
     finished = not outside or next(iter_outside()).index > through
-    if (window_grew or finished) and state.features.delayed_retirement:
+    if window_grew or finished:
         before_window = islice(state.shards.newest_first(config, archive=False), len(window), None)
         wanted = next(before_window).index if outside >= MIN_RETIRED_SHARDS else 0
         if wanted != through:

@@ -44,7 +44,7 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
             row.boot_record.abilities, "training", job.needs, job.timeout_s
         )
     }
-    if len(capable) < 2 or not state.features.concurrent_tracks:
+    if len(capable) < 2:
         return None
     is_large = job.needs.is_large
     on_gpu = is_large and any(boot.abilities.gpu for boot in capable.values())

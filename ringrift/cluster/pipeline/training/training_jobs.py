@@ -69,7 +69,7 @@ from ringrift.stats.schedule import (
     training_threshold,
     window_rows,
 )
-from ringrift.wire.presets import GROWTH_STEPS, INTERMEDIATE_PRESETS, find_preset
+from ringrift.wire.presets import GROWTH_STEPS, find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
 """Upper bound on the training window, which is the largest value that a job accepts."""
@@ -184,8 +184,7 @@ def needs_more_samples(state: ClusterState, config: str, settings: PipelineSetti
 
 def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Return whether warm start is enabled and the configuration has no model yet."""
-    allowed = state.features.warm_starts
-    return settings.warm_start != "" and allowed and not any(state.models.newest_first(config))
+    return settings.warm_start != "" and not any(state.models.newest_first(config))
 
 
 def compute_required_new_samples(
@@ -230,9 +229,7 @@ def plan_training_job(
 
     With `only_if_due`, also return [] if an unreachable archive shard leaves too few new samples.
     """
-    lineage, preset = select_lineage(state, row.name, settings, unreachable, track)
-    if preset in INTERMEDIATE_PRESETS and not state.features.growth_trials:
-        return []  # A profile can name it before every node is upgraded.
+    lineage, preset = select_lineage(state, row.name, settings, track)
     origin = None if is_stored(state, lineage) else find_origin(state, row.name, track)
     if origin is not None:
         lineage = [origin]
@@ -285,7 +282,7 @@ def plan_training_job(
     if track != MAIN_TRACK:
         job = job.with_track(track)
     if seed is not None:
-        job = apply_fine_tuning(state, job)
+        job = apply_fine_tuning(job)
     timeout_s = compute_work_timeout_s("training", row.name, settings.timeout_factor)
     # After a permanent failure, do not restrict the job to the same few GPU nodes.
     needs = (
@@ -293,8 +290,7 @@ def plan_training_job(
         if failed is not None
         else build_training_requirements(state, parent, unreachable | blocked, job.preset or None)
     )
-    if state.features.cpu_fallback:
-        needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, job, timeout_s))
+    needs = Needs(gpu=needs.gpu or is_gpu_only(job))
     if needs.gpu:
         samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS
         largest = max(settings.batch_size, settings.card_batch_size)

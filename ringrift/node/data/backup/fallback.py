@@ -87,9 +87,7 @@ class BackupFallback:
                     raise BlobError("Cannot recover games from the backup: the disk is nearly full")
                 if not await self._recover(file.sha256):
                     self._retry_at[file.sha256] = self.clock.now() + RETRY_ABSENT_S
-                elif (
-                    self.node not in file.holders and self.state().shared_features.replica_tracking
-                ):
+                elif self.node not in file.holders:
                     with self.clock.move_on_after(
                         REPORT_TIMEOUT_S
                     ):  # replication reports it otherwise

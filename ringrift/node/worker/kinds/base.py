@@ -80,13 +80,11 @@ class ResultContext:
 
     Attributes:
         out_dir: The job's output directory.
-        features: The cluster's features, which limit the fields an outcome may set.
         registered_games: The number of games in the job's registered shards.
         preempted: Whether the worker ended the job early and accepts a partial result.
     """
 
     out_dir: Path
-    features: Features
     registered_games: int = 0
     preempted: bool = False
 
@@ -139,7 +137,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         except JobError as error:
             raise JobError(f"{INVALID_RESULT}: {error}") from error
 
-    def accepts_partial_result(self, result: object, features: Features, /) -> bool:
+    def accepts_partial_result(self, result: object, /) -> bool:
         """Return whether the result of a stopped job should be submitted."""
         return False
 

@@ -38,7 +38,6 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             judge=None if work.rating or is_served else opponent_model,
             seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
-            undecided_openings=context.features.undecided_openings,
             served=is_served,
         )
 
@@ -46,8 +45,8 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         players = (each for each in (job.candidate, job.opponent) if not isinstance(each, str))
         return int(any(benefits_from_gpu(Path(model.path)) for model in players))
 
-    def accepts_partial_result(self, result: object, features: Features) -> bool:
-        return isinstance(result, EvaluationDone) and features.resumable_matches
+    def accepts_partial_result(self, result: object) -> bool:
+        return isinstance(result, EvaluationDone)
 
     def build_outcome(
         self, job: EvaluationJob, result: EvaluationDone, context: ResultContext
@@ -56,8 +55,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         seats = count_players(job.config)
         if result.opponent != opponent:
             raise JobError(f"match was played against {result.opponent}, expected {opponent}")
-        min_openings = 1 if context.features.resumable_matches else job.openings
-        if result.rotations != seats or not min_openings <= len(result.blocks) <= job.openings:
+        if result.rotations != seats or not 1 <= len(result.blocks) <= job.openings:
             raise JobError(
                 f"expected a match of {job.openings} openings and {seats} rotations, "
                 f"got {len(result.blocks)} and {result.rotations}"

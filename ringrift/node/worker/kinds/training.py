@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.cluster.state.work import TrainingOutcome, TrainingWork
@@ -89,7 +88,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             batch_size=work.batch_size,
             max_reuse=work.max_reuse,
             preset=work.preset or "tiny",
-            lookahead=work.preset in LOOKAHEAD_TRUNKS and context.features.lookahead_trunks,
+            lookahead=work.preset in LOOKAHEAD_TRUNKS,
             weighting=work.weighting or "uniform",
             source_elos=work.source_elos or (),
             window_rows=work.window_rows,
@@ -108,15 +107,14 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         if not result.parameters_changed and job.learning_rate > 0:
             raise JobError("training changed no parameters despite a nonzero learning rate")
         outcome = TrainingOutcome.from_result(result)
-        if not context.features.architecture_names:
-            return outcome
         architecture = read_architecture(context.out_dir / f"{outcome.model}.safetensors")
-        if not context.features.job_statistics:
-            return replace(outcome, architecture=architecture or UNSET)
-        outcome = replace(outcome, architecture=architecture, loss_spikes=result.loss_spikes)
-        if not context.features.target_entropy:
-            return outcome
-        return replace(outcome, track=None, holdout_target_entropy=result.holdout_target_entropy)
+        return replace(
+            outcome,
+            architecture=architecture,
+            loss_spikes=result.loss_spikes,
+            track=None,
+            holdout_target_entropy=result.holdout_target_entropy,
+        )
 
     def list_outputs(self, result: TrainingDone) -> Sequence[OutputFile]:
         files = [OutputFile(result.path, result.sha256, result.bytes)]
@@ -147,7 +145,5 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
 
 def _choose_lookahead_version(work: TrainingWork, context: BuildContext) -> LookaheadVersion:
     """Return the lowest version for the new model. A parent with a higher version keeps it."""
-    if not context.features.lookahead_version_2:
-        return 1
     is_affordable = is_large_board(context.config) or work.rows_seen >= MIN_SAMPLES_FOR_LOOKAHEAD_2
     return 2 if is_affordable else 1

@@ -313,7 +313,6 @@ class Host(Worker):
         )
         self.disk.store(shard.sha256, shard.bytes, cluster.now)
         self._recorder.record_shard(shard)
-        shard = cluster.omit_newer_fields(shard)
         self.report(c.RegisterShard(item=job.item.id, claim=job.claim, shard=shard))
         progress.saved_games += games
         progress.saved_at = cluster.now

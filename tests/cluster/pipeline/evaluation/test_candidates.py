@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from ringrift.cluster.pipeline.evaluation import evaluators, panels
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import NEWEST, PANELS
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.work import EqualTimeOutcome
 from ringrift.consensus import verify_certificate
@@ -40,11 +39,8 @@ def count_champion_games(cluster: PanelCluster, model: str) -> int:
     return 2 * sum(cluster.state.models.rows[model].matches[sha(100)].histogram)
 
 
-@pytest.mark.parametrize(
-    "state_format", [pytest.param(PANELS, marks=pytest.mark.compatibility), NEWEST]
-)
-def test_crashing_third_evaluator_does_not_stop_promotions(state_format: int) -> None:
-    cluster, model = start(3, state_format=state_format)
+def test_crashing_third_evaluator_does_not_stop_promotions() -> None:
+    cluster, model = start(3)
     cluster.broken.add("n2")
     verdict = cluster.run(model)
     assert verdict.decision == "promoted" and verdict.certificate is None

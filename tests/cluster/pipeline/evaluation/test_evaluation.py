@@ -9,7 +9,7 @@ from ringrift.cluster.pipeline.evaluation.budget import measure_core_time
 from ringrift.cluster.pipeline.models.ratings import collect_matches
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import LOOKAHEAD_MODELS, NEWEST
+from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.results import Done
 from ringrift.cluster.state.work import EvaluationWork, TransferOutcome, TransferWork
@@ -388,7 +388,6 @@ def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline(
         (NEWEST, "square19_2p", 16, 8),
         (NEWEST, "square19_2p", 2, 2),
         (NEWEST, "hex8_2p", 32, 32),
-        pytest.param(LOOKAHEAD_MODELS, "hexagonal_4p", 32, 32, marks=pytest.mark.compatibility),
     ],
 )
 def test_large_board_matches_use_fewer_simulations(

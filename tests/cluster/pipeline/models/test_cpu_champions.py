@@ -8,7 +8,6 @@ from ringrift.cluster.pipeline.evaluation.matches import build_evaluation_item
 from ringrift.cluster.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.cluster.pipeline.models.ratings import collect_matches
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import CPU_CHAMPIONS
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.work import EqualTime, EvaluationWork
 from ringrift.node.net.access import RequestError
@@ -217,15 +216,6 @@ def test_faster_candidate_gets_the_larger_budget():
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
     assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(32, 11)}
-
-
-@pytest.mark.compatibility
-def test_older_nodes_are_given_equal_simulations():
-    cluster = Cluster(CPU_CHAMPIONS, network="scout64")
-    cluster.settings = replace(cluster.settings, network="scout")
-    candidate = cluster.train()[""]
-    evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: 32}
 
 
 def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():

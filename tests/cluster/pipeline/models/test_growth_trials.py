@@ -8,13 +8,10 @@ from ringrift.cluster.pipeline.feedback.feedback_loops import _measure_growth
 from ringrift.cluster.pipeline.models import growth
 from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import GROWTH_TRIALS
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.work import EqualTime
-from ringrift.node.api.setting_changes import build_setting_commands
-from ringrift.node.net.access import RequestError
 from ringrift.present.feedback import describe_signal
-from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
+from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.wire.presets import SERVING_COSTS, find_preset
 from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.cluster.pipeline.tracks import Cluster
@@ -187,7 +184,6 @@ def test_rollback_of_a_winner_restores_the_smaller_network(grown):
         {"feedback_growth": False},
         {"network": "scout"},
         {"extra_networks": ("scout32",)},
-        pytest.param({"state_format": GROWTH_TRIALS - 1}, marks=pytest.mark.compatibility),
     ],
     ids=str,
 )
@@ -210,23 +206,3 @@ def test_loop_reports_the_games_until_its_next_step(last_round, text, factor):
     train_until(cluster, last_round)
     view = _measure_growth(cluster.state, cluster.settings, CONFIG)
     assert (describe_signal(view), view.factor) == (f"scout32 {text}", factor)
-
-
-@pytest.mark.compatibility
-def test_profile_with_new_presets_waits_for_the_upgrade():
-    cluster = Cluster(GROWTH_TRIALS - 1, network="scout32", extra_networks=("scout48",))
-    assert {it: get_preset(cluster, model) for it, model in cluster.train().items()} == {
-        "": "scout"
-    }
-
-
-@pytest.mark.compatibility
-@pytest.mark.parametrize(
-    ("name", "value"),
-    [("network", '"scout32"'), ("gpu_network", '"scout48"'), ("extra_networks", '["scout32"]')],
-)
-def test_new_presets_cannot_be_set_before_every_node_is_upgraded(name, value):
-    state = Cluster(GROWTH_TRIALS - 1).state
-    with pytest.raises(RequestError) as caught:
-        build_setting_commands(state, Settings(profile="cpu"), {f"pipeline.{name}": value}, "n")
-    assert caught.value.status == 409

@@ -44,21 +44,6 @@ def test_job_is_sized_for_the_new_architecture():
     assert job.payload.learning_rate < cluster.settings.learning_rate / 4
 
 
-@pytest.mark.compatibility
-def test_nodes_of_an_earlier_release_get_no_parent_that_they_would_continue():
-    cluster = Cluster(INHERITED_WEIGHTS - 1)
-    cluster.add_gpu()
-    assert cluster.plan()["gpu"].payload.parent is None
-
-
-@pytest.mark.compatibility
-def test_model_from_random_weights_does_not_play_before_its_first_test():
-    cluster = Cluster(INHERITED_WEIGHTS - 1)
-    cluster.add_gpu()
-    models = cluster.train()
-    assert cluster.claim_selfplay("gpu") == models[""]
-
-
 def test_only_the_gpu_track_starts_from_a_gpu_champion():
     cluster = Cluster()
     small = cluster.row.champion
