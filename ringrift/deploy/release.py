@@ -19,7 +19,7 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.build import COMMIT_FILE
 from ringrift.deploy.agent.builds import find_torch_version
-from ringrift.deploy.agent.releases import CONSTRAINTS, FORMATS, parse_newest_format
+from ringrift.deploy.agent.releases import CONSTRAINTS, FORMATS, parse_format
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 
 MAX_WHEEL_BYTES: Final = 256 * MIB
@@ -44,6 +44,7 @@ class Release:
         content: The wheel.
         python: The Python version that it needs, or None if it is portable.
         newest_format: The newest state format that it supports, or None if unknown.
+        min_working_format: The oldest state format in which it runs jobs.
         torch: The PyTorch version that it pins, or None if unknown.
     """
 
@@ -53,6 +54,7 @@ class Release:
     content: bytes
     python: str | None
     newest_format: int | None
+    min_working_format: int
     torch: str | None = None
 
 
@@ -174,13 +176,15 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
     commit = re.fullmatch(r"[0-9a-z.]{1,50}", read(f"ringrift/{COMMIT_FILE}").strip())
     build = f"{metadata[1]}+{commit[0] if commit else 'unknown'}"
     python = re.match(r"cp3(\d+)-", tag[1])
+    formats = "".join(map(read, FORMATS))
     return Release(
         name=f"{build}-{hashlib.sha256(content).hexdigest()[:6]}",
         build=build,
         filename=f"ringrift-{metadata[1]}-{tag[1]}.whl",
         content=content,
         python=f"3.{python[1]}" if python else None,
-        newest_format=parse_newest_format(read(FORMATS)),
+        newest_format=parse_format(formats, "NEWEST"),
+        min_working_format=parse_format(formats, "MIN_WORKING_FORMAT") or 1,
         torch=find_torch_version(read(CONSTRAINTS)),
     )
 

@@ -125,6 +125,12 @@ def _check_format(states: Mapping[str, HostState], release: Release) -> None:
             f"up to {release.newest_format}. Choose a newer release, or restore a snapshot from "
             "before the format was finalized"
         )
+    if active < release.min_working_format and any(state.status for state in states.values()):
+        raise RefusedRequestError(
+            f"The cluster uses state format {active}, but {release.build} works only in format "
+            f"{release.min_working_format} or newer. Upgrade to 0.6.0 and run `ringrift fleet "
+            "finalize` first"
+        )
 
 
 def _is_pending(fleet: Fleet, host: str, states: Mapping[str, HostState], release: Release) -> bool:

@@ -183,7 +183,7 @@ def test_only_a_passed_known_answer_check_succeeds(layout: Layout, doctor, error
 
 @pytest.mark.parametrize("failing", [*checks.SIMULATED_SEEDS, None])
 def test_any_failed_simulation_rejects_the_release(layout: Layout, failing) -> None:
-    module = layout.current / "lib/python3/site-packages" / checks.SIMULATION_MODULE
+    module = layout.current / "lib/python3/site-packages" / checks.SIMULATOR_PACKAGES[0]
     module.parent.mkdir(parents=True)
     module.touch()
     (layout.current / "bin/ringrift").write_text(f'#!/bin/sh\n[ "$3" != --replay={failing} ]')

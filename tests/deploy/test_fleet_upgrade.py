@@ -12,7 +12,7 @@ from ringrift.deploy.follow import BranchFollower, follow_branch
 from ringrift.deploy.host import HostError, HostState, UnreachableError
 from ringrift.deploy.host_observation import build_observation
 from ringrift.deploy.host_rollout import BadChangeError, RolloutOptions
-from ringrift.deploy.release import Release
+from ringrift.deploy.release import Release, read_release
 from ringrift.deploy.restart import restart_fleet
 from ringrift.deploy.rollout_plan import Pace, Restart, plan_step
 from ringrift.deploy.upgrade import describe_hold, upgrade_fleet
@@ -25,6 +25,7 @@ from tests.support.deploy.fake_fleet import (
     World,
     list_outcomes,
     make_release,
+    make_wheel,
 )
 
 
@@ -161,6 +162,14 @@ def test_format_is_held_until_finalize() -> None:
     assert finalize_format(world.open_fleet()) == 15
     world.changes.clear()
     upgrade(world, OLD, raises=RefusedRequestError)
+    assert world.changes == []
+
+
+def test_cluster_below_the_working_format_is_refused_before_any_change() -> None:
+    world = World.deployed()
+    release = read_release(make_wheel("next", 19, min_format=18), "next")
+    with pytest.raises(RefusedRequestError, match=r"Upgrade to 0\.6\.0"):
+        upgrade_fleet(world.open_fleet(), release, RolloutOptions())
     assert world.changes == []
 
 

@@ -14,7 +14,8 @@ CHECK_TIMEOUT_S = 1800
 """Long enough to compile the kernels on a busy host. The check itself stops a job that hangs."""
 SIMULATION_TIMEOUT_S = 600
 ANSWERS_MODULE = "ringrift/doctor/answers.py"
-SIMULATION_MODULE = "ringrift/sim/pipeline/simulation.py"
+SIMULATOR_PACKAGES = ("ringrift/sim/pipeline", "ringrift/node/sim/pipeline")
+"""The simulator of the controllers, and its path up to 0.6.0."""
 SIMULATED_SEEDS = (1, 5, 12)
 """Fleets with a crashing worker, a lying worker and an operator, with and without panels."""
 
@@ -55,7 +56,7 @@ def simulate(layout: Layout, release: str) -> None:
     A leader may take hours to reach a promotion, so its short trial cannot show that.
     """
     directory = layout.releases / release
-    if not has_module(directory, SIMULATION_MODULE):
+    if not any(has_module(directory, path) for path in SIMULATOR_PACKAGES):
         return
 
     def replay(seed: int) -> None:

@@ -24,7 +24,8 @@ from ringrift.deploy.agent.system import AgentError, read_text, run, write_file,
 INSTALL_TIMEOUT_S = 3600
 CONSTRAINTS = "ringrift/constraints.txt"
 SELF_TEST = "ringrift.node.lifecycle.self_test"
-FORMATS = "ringrift/cluster/state/formats.py"
+FORMATS = ("ringrift/cluster/state/formats.py", "ringrift/node/state/formats.py")
+"""The module that declares a release's state formats, and its path up to 0.6.0."""
 
 
 class _Wheel(NamedTuple):
@@ -95,16 +96,17 @@ def read_wheel(layout: Layout, release: str) -> dict[str, str]:
     raise AgentError(f"the wheel of release {release} is missing from {layout.releases}")
 
 
-def parse_newest_format(source: str) -> int | None:
-    """Return the newest state format that the source of a release's `FORMATS` module declares."""
-    found = re.search(r"^NEWEST\b.*= (\d+)$", source, re.MULTILINE)
+def parse_format(source: str, name: str) -> int | None:
+    """Return the state format that the source of a release's `FORMATS` module calls `name`."""
+    found = re.search(rf"^{name}\b.*= (\d+)$", source, re.MULTILINE)
     return int(found[1]) if found else None
 
 
 def read_newest_format(directory: Path) -> int | None:
     """Return the newest state format that an installed release supports, if that is known."""
-    for module in directory.glob(f"lib/python*/site-packages/{FORMATS}"):
-        return parse_newest_format(read_text(module) or "")
+    for path in FORMATS:
+        for module in directory.glob(f"lib/python*/site-packages/{path}"):
+            return parse_format(read_text(module) or "", "NEWEST")
     return None
 
 

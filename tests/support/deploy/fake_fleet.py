@@ -46,11 +46,18 @@ EMPTY_STATUS = replace(
 )
 
 
-def make_wheel(commit: str, newest_format: int = 14, tag: str = "py3-none-any") -> bytes:
+def make_wheel(
+    commit: str, newest_format: int = 14, tag: str = "py3-none-any", min_format: int | None = None
+) -> bytes:
+    """Build a wheel. Without `min_format`, it has the layout of releases up to 0.6.0."""
+    formats = {"ringrift/node/state/formats.py": f"NEWEST = {newest_format}\n"}
+    if min_format is not None:
+        source = f"NEWEST = {newest_format}\nMIN_WORKING_FORMAT = {min_format}\n"
+        formats = {"ringrift/cluster/state/formats.py": source}
     files = {
         "ringrift/COMMIT": commit,
         "ringrift/cli/service.py": "",
-        "ringrift/cluster/state/formats.py": f"NEWEST = {newest_format}\n",
+        **formats,
         "ringrift-0.2.0.dist-info/WHEEL": f"Tag: {tag}\n",
     }
     content = io.BytesIO()
