@@ -135,7 +135,7 @@ def measure_loader(config: Config, played: PlayedGames, directory: Path) -> floa
     )
     assert window is not None
     drawn = window.draw(int(PIPELINE.max_reuse * window.counts[0]), "uniform", {}, seed=0)
-    plan = BatchPlan(drawn, PIPELINE.card_batch_size, root_share=0.5, seed=0)
+    plan = BatchPlan(drawn, PIPELINE.gpu_batch_size, root_share=0.5, seed=0)
     prepare = partial(prepare_for_gpu, config, True, version=throughput.NEWEST_LOOKAHEAD)
     empty = torch.empty
     # Pinned memory needs a GPU.

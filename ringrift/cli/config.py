@@ -18,13 +18,13 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names
 from ringrift.cli.shared.options import AsJson, Profile
 from ringrift.cli.shared.output import print_json, warn
-from ringrift.cli.shared.submit import require_upgraded_node, submit_action
+from ringrift.cli.shared.submit import submit_action
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present import text
 from ringrift.present.nodes import build_display_names
 from ringrift.present.table import format_table
 from ringrift.wire.actions import ShareSettings
-from ringrift.wire.setting_names import display_name, stored_name, with_stored_names
+from ringrift.wire.setting_names import get_current_name
 from ringrift.wire.views import ADOPTED, FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
 app = App(name="config", help="Show and change cluster settings.")
@@ -38,11 +38,11 @@ def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     if as_json:
         print_json(view)
         return
-    width = max(len(display_name(each.name)) for each in view.settings)
+    width = max(len(each.name) for each in view.settings)
     for each in view.settings:
         changed = each.by is not None and each.before not in (None, each.value)
         by = "" if not changed else f"  ({each.by} changed it from {each.before})"
-        print(f"{display_name(each.name):<{width}}  {each.value}{by}")
+        print(f"{each.name:<{width}}  {each.value}{by}")
 
 
 @app.command(name="set")
@@ -71,7 +71,7 @@ def import_profile(
     }
     if not values:
         raise UserError(f"{profile} has no cluster settings in [pipeline] or [promotion]")
-    if others := [display_name(name) for name in origins if name not in values]:
+    if others := [name for name in origins if name not in values]:
         warn(f"Skipping {join_names(others)}, which each node reads from its own profile.")
     _submit_settings(target, values, as_json)
 
@@ -85,9 +85,7 @@ def undo(name: SettingName, /, *, target: Target = LOCAL_NODE, as_json: AsJson =
     with open_client(target) as client:
         setting = _find_setting(client.settings(), name)
     if setting.undo_value is None:
-        raise UserError(
-            f"{display_name(setting.name)} has no previous value to restore", exit_code=1
-        )
+        raise UserError(f"{setting.name} has no previous value to restore", exit_code=1)
     _submit_settings(target, {setting.name: setting.undo_value}, as_json)
 
 
@@ -100,7 +98,6 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE, as_json: AsJson =
     """
     if not settings:
         raise UserError("Expected at least one setting, such as pipeline.learning_rate")
-    require_upgraded_node(target)
     with open_client(target) as client:
         view = client.settings()
     for name in settings:
@@ -117,10 +114,6 @@ def history(
         view = client.settings()
         member_names = build_display_names(client.status())
     settings = view.settings if name is None else (_find_setting(view, name),)
-    if any(setting.history is None for setting in settings):
-        raise UserError(
-            "This node's version does not report setting history. Upgrade it", exit_code=1
-        )
     if as_json:
         print_json({setting.name: setting.history for setting in settings})
         return
@@ -137,27 +130,27 @@ def _format_change(
     return (
         text.UNKNOWN if change.at is None else text.moment(change.at),
         f"#{change.index}",
-        display_name(setting),
+        setting,
         "(profile)" if change.value == FROM_PROFILE else change.value or text.UNKNOWN,
         "profile" if change.by == ADOPTED else member_names.get(change.by, change.by),
     )
 
 
 def _find_setting(view: SettingsView, name: str) -> SettingView:
-    """Look up a setting by its display name or stored name, or exit with code 2."""
-    settings = {setting.name: setting for setting in view.settings}
-    key = stored_name(name.lower())
+    """Look up a setting by name, or exit with code 2."""
+    # A node of 0.6.0 reports former names.
+    settings = {get_current_name(setting.name): setting for setting in view.settings}
+    key = get_current_name(name.lower())
     if key not in settings:
         from ringrift.settings.assignments import suggest_setting
 
-        hint = suggest_setting(name, list(map(display_name, settings)))
+        hint = suggest_setting(name, settings)
         raise UserError(f"Unknown cluster setting {name!r}{hint}")
     return settings[key]
 
 
 def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> None:
-    stored = with_stored_names(values.items())
-    submit_action(target, ShareSettings(values=tuple(stored.items())), as_json=as_json)
+    submit_action(target, ShareSettings(values=tuple(values.items())), as_json=as_json)
 
 
 def _parse_values(assignments: Sequence[str]) -> dict[str, str]:
@@ -167,7 +160,7 @@ def _parse_values(assignments: Sequence[str]) -> dict[str, str]:
     from ringrift.settings.profile import parse_setting_value
     from ringrift.settings.schema import InvalidValueError, Settings
 
-    known = [display_name(name) for name, _ in list_shared_values(Settings(profile=""))]
+    known = [name for name, _ in list_shared_values(Settings(profile=""))]
     values: dict[str, str] = {}
     for name, value in parse_assignments(assignments, known, "cluster setting").items():
         section, _, field = name.partition(".")

@@ -21,7 +21,6 @@ from ringrift.cli.shared.options import AsJson, Profile, flag
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.present.table import format_fields
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
 app = App(name="profile", help="List, show, validate and create machine profiles.")
@@ -68,11 +67,11 @@ def show(
             else values
         )
         return
-    width = max(len(display_name(name)) for name in values)
+    width = max(len(name) for name in values)
     for name, value in values.items():
         where = f"  ({origins.get(name, 'default')})" if origin else ""
         encoded = msgspec.json.encode(value).decode()
-        print(printable(f"{display_name(name):<{width}}  {encoded}{where}"))
+        print(printable(f"{name:<{width}}  {encoded}{where}"))
 
 
 @app.command

@@ -9,7 +9,6 @@ ringrift events --follow --match model_promoted
 ringrift audit --limit 20
 """
 
-import re
 import shutil
 import sys
 import time
@@ -35,7 +34,6 @@ from ringrift.present.nodes import build_display_names, format_raft_role
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.present.table import format_table
 from ringrift.present.work_report import fetch_work
-from ringrift.wire.setting_names import DISPLAY_NAMES, display_name
 from ringrift.wire.views import MemberView, StatusView
 
 if TYPE_CHECKING:
@@ -190,14 +188,6 @@ def audit(
         print_json(lines)
         return
     for line in lines:
-        result = ("refused: " if line.refused else "") + _rename_settings(line.result)
+        result = ("refused: " if line.refused else "") + line.result
         actor = names.get(line.by, line.by)
         print(f"{text.moment(line.at)}  {actor}: {result} (log #{line.index})")
-
-
-_STORED_SETTING_NAME = re.compile(rf"\b(?:{'|'.join(map(re.escape, DISPLAY_NAMES))})\b")
-
-
-def _rename_settings(result: str) -> str:
-    """Replace the stored names of settings, which the audit log keeps, with their display names."""
-    return _STORED_SETTING_NAME.sub(lambda match: display_name(match[0]), result)

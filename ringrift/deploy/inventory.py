@@ -20,7 +20,6 @@ from ringrift.settings.variables import SETTINGS, variable_name
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Timing
 from ringrift.wire.redaction import REDACTED
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import escape_controls
 
 MAX_VOTERS: Final = 7
@@ -145,7 +144,7 @@ def describe_settings(host: HostSpec) -> dict[str, str]:
         name = f"{section}.{field}"
         # A command line or a backup's URL may hold credentials.
         is_secret = name in ("worker.command", "backup.to")
-        described[display_name(name)] = REDACTED if is_secret else _format_value(values[name])
+        described[name] = REDACTED if is_secret else _format_value(values[name])
     return dict(sorted(described.items()))
 
 

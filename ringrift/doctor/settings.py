@@ -16,7 +16,6 @@ from ringrift.settings.profile import list_builtin_profiles, read_setting_origin
 from ringrift.settings.schema import Settings, SettingsError
 from ringrift.settings.variables import find_setting_variables, list_variable_warnings
 from ringrift.wire.decoding import convert
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import SettingView
 
 
@@ -61,7 +60,7 @@ def check_conflicts(context: Context) -> Finding:
         shared_names = {entry.name for entry in shared}
         fixes = [_suggest_fix(context, each, origins, shared_names) for each in conflicts]
         return failed(
-            f"conflicting values of {format_list([display_name(c.setting) for c in conflicts])}",
+            f"conflicting values of {format_list([c.setting for c in conflicts])}",
             cause="; ".join(conflict.message for conflict in conflicts),
             fix="; ".join(fixes),
         )
@@ -75,9 +74,9 @@ def check_conflicts(context: Context) -> Finding:
             for name in overridden
         ]
         first = overridden[0]
-        assignment = f"{display_name(first)}={_encode_value(local, first)}"
+        assignment = f"{first}={_encode_value(local, first)}"
         return warning(
-            f"the cluster overrides {format_list([display_name(name) for name in overridden])}",
+            f"the cluster overrides {format_list(overridden)}",
             cause=format_list(causes, "; "),
             fix="remove the local value, or apply it to the cluster: "
             f"{context.format_command('config', 'set', assignment)}",
@@ -130,7 +129,7 @@ def _encode_value(settings: Settings, name: str) -> str:
 def _suggest_fix(
     context: Context, conflict: Conflict, origins: Mapping[str, str], shared: set[str]
 ) -> str:
-    assignment = f"{display_name(conflict.setting)}={conflict.value}"
+    assignment = f"{conflict.setting}={conflict.value}"
     if conflict.setting in shared:
         return context.format_command("config", "set", assignment)
     return f"set {assignment} in {origins.get(conflict.setting, 'the profile')}"

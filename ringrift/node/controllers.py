@@ -94,7 +94,7 @@ def create_lease_table(settings: Settings) -> LeaseTable:
             claim_s=settings.pipeline.claim_ttl_s,
             session_s=SESSION_TTL_S,
             overrun_s=REAP_GRACE_S,
-            unclaimed_s=settings.pipeline.release_patience_s,
+            unclaimed_s=settings.pipeline.affinity_timeout_s,
         )
     )
 

@@ -5,12 +5,10 @@ from collections.abc import Collection, Iterable
 
 from ringrift.base.errors import UserError
 from ringrift.settings.schema import SECTIONS
-from ringrift.wire.setting_names import display_name, stored_name
+from ringrift.wire.setting_names import get_current_name
 
 ALL_NAMES = tuple(
-    display_name(f"{section}.{field}")
-    for section, kind in SECTIONS.items()
-    for field in kind.__struct_fields__
+    f"{section}.{field}" for section, kind in SECTIONS.items() for field in kind.__struct_fields__
 )
 
 
@@ -27,7 +25,7 @@ def parse_assignments(
         given, equals, value = text.partition("=")
         if not equals:
             raise UserError(f"Invalid assignment {text!r}: expected section.field=value")
-        name = display_name(stored_name(given.strip().lower()))
+        name = get_current_name(given.strip().lower())
         if name not in known:
             raise UserError(f"Unknown {noun} {given.strip()!r}{suggest_setting(name, known)}")
         if name in values:

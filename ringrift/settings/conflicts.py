@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from ringrift.engine.config import Config
 from ringrift.settings.schema import PipelineSettings, Settings, WorkerSettings
-from ringrift.wire.setting_names import display_name
 
 MIN_TRAINING_SAMPLES = 2
 MIN_TIMEOUT_FACTOR = 0.01
@@ -26,7 +25,7 @@ class Conflict:
     value: float
 
     def __str__(self) -> str:
-        return f"{self.message}. For example, set {display_name(self.setting)}={self.value}"
+        return f"{self.message}. For example, set {self.setting}={self.value}"
 
 
 def find_conflicts(settings: Settings) -> list[Conflict]:
@@ -60,14 +59,16 @@ def _find_promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
 
 
 def _find_training_conflicts(pipeline: PipelineSettings) -> Iterator[Conflict]:
-    if pipeline.fit_first_rows > pipeline.fit_most_rows:
+    if pipeline.min_new_samples > pipeline.max_new_samples:
         yield Conflict(
-            f"pipeline.min_new_samples ({pipeline.fit_first_rows}) has no effect because it "
-            f"exceeds pipeline.max_new_samples ({pipeline.fit_most_rows})",
-            "pipeline.fit_most_rows",
-            pipeline.fit_first_rows,
+            f"pipeline.min_new_samples ({pipeline.min_new_samples}) has no effect because it "
+            f"exceeds pipeline.max_new_samples ({pipeline.max_new_samples})",
+            "pipeline.max_new_samples",
+            pipeline.min_new_samples,
         )
-    new_samples = min(pipeline.fit_first_rows, pipeline.fit_most_rows, pipeline.window_start_rows)
+    new_samples = min(
+        pipeline.min_new_samples, pipeline.max_new_samples, pipeline.window_start_samples
+    )
     if pipeline.max_reuse * new_samples < MIN_TRAINING_SAMPLES:
         yield Conflict(
             f"Training jobs would have no samples: pipeline.max_reuse ({pipeline.max_reuse:g}) × "

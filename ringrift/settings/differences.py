@@ -6,7 +6,6 @@ from typing import Final, cast
 import msgspec
 
 from ringrift.settings.schema import SECTIONS, Settings
-from ringrift.wire.setting_names import display_name
 
 DEFAULTS: Final = Settings(profile="")
 RECIPE_SECTIONS: Final = ("pipeline", "promotion")
@@ -16,7 +15,7 @@ RECIPE_SECTIONS: Final = ("pipeline", "promotion")
 def list_values(settings: Settings) -> dict[str, object]:
     """Return every value as JSON would decode it, including secrets."""
     return {
-        display_name(f"{section}.{field}"): value
+        f"{section}.{field}": value
         for section in SECTIONS
         for field, value in _to_json_types(getattr(settings, section)).items()
     }

@@ -32,7 +32,7 @@ from ringrift.settings.schema import (
 from ringrift.settings.variables import find_setting_variables
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
-from ringrift.wire.setting_names import display_field, stored_field
+from ringrift.wire.setting_names import get_current_field
 
 MAX_PROFILE_BYTES = MIB
 MAX_ECHOED_CHARS = 80
@@ -103,7 +103,7 @@ def load_settings(
         sections[section][field] = (env[name], f"variable {name}")
     for name, text in (assignments or {}).items():
         section, _, field = name.partition(".")
-        sections[section][stored_field(section, field)] = (text, COMMAND_LINE)
+        sections[section][field] = (text, COMMAND_LINE)
     if "configs" in sections["pipeline"]:
         sections["pipeline"].pop("initial_configs", None)
     built: dict[str, Any] = {
@@ -135,7 +135,6 @@ def read_profile_description(path: Path) -> str:
 
 def parse_setting_value(section: str, field: str, text: str) -> object:
     """Parse a value with the syntax of an environment variable. Raises `InvalidValueError`."""
-    field = stored_field(section, field)
     built = _build_section(section, {field: (text, f"{section}.{field}")})
     return getattr(built, field)
 
@@ -204,11 +203,11 @@ def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dic
         for name, value in typing.cast("dict[str, object]", fields).items():
             where = f"{path}:{_find_line(text, given, name)}"
             field = _find_field(where, section, name.lower())
-            label = display_field(section, field)
-            prefix = f"{where}: [{section}] {label}"
+            prefix = f"{where}: [{section}] {field}"
             if field in sections[section]:
-                alias = "" if label == field else f" ({field} is the same setting)"
-                raise SettingsError(f"{prefix}: is set twice{alias}; remove one")
+                raise SettingsError(
+                    f"{prefix}: is set twice, perhaps under a former name; remove one"
+                )
             try:
                 msgspec.json.encode(value)
             except UnicodeEncodeError as error:
@@ -221,14 +220,12 @@ def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dic
 
 
 def _find_field(where: str, section: str, name: str) -> str:
-    """Return the stored name of a field. Raises `SettingsError` if the field is unknown."""
-    field, known = stored_field(section, name), SECTIONS[section].__struct_fields__
+    """Return the current name of a field. Raises `SettingsError` if the field is unknown."""
+    field = get_current_field(section, name)
+    known = SECTIONS[section].__struct_fields__
     if field in known:
         return field
-    labels = {each: display_field(section, each) for each in known}
-    # For a misspelled former name, suggest the current name.
-    former = difflib.get_close_matches(name, known, n=1, cutoff=0.9)
-    hint = _suggest_name(labels[former[0]] if former else name, labels.values())
+    hint = _suggest_name(name, known)
     raise SettingsError(f"{where}: unknown field {name[:MAX_ECHOED_CHARS]!r} in [{section}]{hint}")
 
 
@@ -271,8 +268,7 @@ def _build_section(section: str, given: _RawFields) -> Section:
             value = expand_configs(value) if (section, field) == ("pipeline", "configs") else value
             values[field] = convert(value, hint, strict=not is_text)
         except msgspec.ValidationError as error:
-            label = display_field(section, field)
-            reason = str(error).replace(" - at `$", f" - at `{label}").replace("`", "")
+            reason = str(error).replace(" - at `$", f" - at `{field}").replace("`", "")
             unknown = _find_invalid(value, _get_choices(hint))
             if unknown:
                 choices = ", ".join(choice or '""' for choice in _get_choices(hint))
@@ -282,7 +278,7 @@ def _build_section(section: str, given: _RawFields) -> Section:
                     f"{value!r} may contain only ASCII letters, digits, '.', '_' and '-', as in "
                     f"{sanitize_name(str(value))!r}"
                 )
-            raise InvalidValueError(f"{where}: [{section}] {label}", reason) from error
+            raise InvalidValueError(f"{where}: [{section}] {field}", reason) from error
     return SECTIONS[section](**values)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from ringrift.engine.compiler.mode import STOCK_NUMBA_VARIABLE, uses_stock_numba
 from ringrift.settings.legacy_variables import find_replacement
 from ringrift.settings.schema import SECTIONS, SettingsError
-from ringrift.wire.setting_names import DuplicateSettingError, display_field
+from ringrift.wire.setting_names import get_state_key
 from ringrift.wire.text import printable
 
 ENV_PREFIX = "RINGRIFT_"
@@ -27,9 +27,9 @@ SETTINGS = {
     variable_name(section, name): (section, field)
     for section, kind in SECTIONS.items()
     for field in kind.__struct_fields__
-    for name in (display_field(section, field), field)
+    for name in (field, get_state_key(f"{section}.{field}").partition(".")[2])
 }
-"""The section and stored field name for each variable, including aliases."""
+"""The section and field of each variable, including the variables of former names."""
 PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", "RINGRIFT_SERVE_TOKEN", STOCK_NUMBA_VARIABLE)
 INTERNAL = ("RINGRIFT_TEAM",)
 """Variables that ringrift sets for its own subprocesses."""
@@ -63,7 +63,7 @@ def find_setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]
         if name in SETTINGS and not _is_service_link(name, env[name]):
             first = names.setdefault(SETTINGS[name], name)
             if first != name:
-                raise SettingsError(str(DuplicateSettingError(first, name)))
+                raise SettingsError(f"{first} and {name} are the same setting; remove one of them")
     return {name: setting for setting, name in names.items()}
 
 

@@ -13,7 +13,7 @@ import msgspec
 
 from ringrift.base.format import format_duration, inflect
 from ringrift.wire.logs import LogLevel
-from ringrift.wire.setting_names import display_name
+from ringrift.wire.setting_names import rename_settings
 
 
 class _SummaryFormatter(Formatter):
@@ -148,7 +148,7 @@ class SettingsChanged(Event, frozen=True, tag="SETTINGS_CHANGED"):
     count: int
 
     def summary(self) -> str:
-        return re.sub(r"\b[a-z]+\.[a-z_]+\b", lambda name: display_name(name[0]), super().summary())
+        return rename_settings(super().summary())  # The history has events with former names.
 
 
 class VotersChanged(Event, frozen=True, tag="VOTERS_CHANGED"):

@@ -1,17 +1,9 @@
-"""Translate between the two names of a renamed setting.
+"""Translate the former names of settings, which users' files and the replicated state contain."""
 
-Documentation and messages use the display name. Python attributes, the replicated state and JSON
-use the stored name, which earlier releases understand. All input accepts either name.
-"""
+import re
+from typing import Final
 
-from collections.abc import Iterable
-from typing import Final, TypeVar
-
-from ringrift.base.errors import UserError
-
-T = TypeVar("T")
-
-DISPLAY_NAMES: Final = {
+RENAMED: Final = {
     "node.spare_file_bytes": "node.max_unused_bytes",
     "worker.autonomy_after_s": "worker.offline_selfplay_after_s",
     "worker.autonomy_for_s": "worker.offline_selfplay_max_s",
@@ -27,46 +19,26 @@ DISPLAY_NAMES: Final = {
     "pipeline.release_patience_s": "pipeline.affinity_timeout_s",
     "peers.copy_bytes_per_s": "peers.replication_bytes_per_s",
 }
-"""The display name of each renamed setting, by stored name."""
+"""The current name of each renamed setting, by former name."""
 
-_STORED_NAMES: Final = {display: stored for stored, display in DISPLAY_NAMES.items()}
-
-
-class DuplicateSettingError(UserError, ValueError):
-    """A setting was given under both of its names."""
-
-    def __init__(self, first: str, second: str) -> None:
-        super().__init__(f"{first} and {second} are the same setting; remove one of them")
+_FORMER_NAMES: Final = {current: former for former, current in RENAMED.items()}
 
 
-def display_name(name: str) -> str:
-    """Return the display name for `section.field`. Unknown names are returned unchanged."""
-    return DISPLAY_NAMES.get(name, name)
+def get_current_name(name: str) -> str:
+    """Return the current name of a `section.field`. Other names are returned unchanged."""
+    return RENAMED.get(name, name)
 
 
-def stored_name(name: str) -> str:
-    """Return the stored name for `section.field`. Unknown names are returned unchanged."""
-    return _STORED_NAMES.get(name, name)
+def get_current_field(section: str, field: str) -> str:
+    """Return a field's current name without its section."""
+    return get_current_name(f"{section}.{field}").partition(".")[2]
 
 
-def display_field(section: str, field: str) -> str:
-    """Return a field's display name without its section."""
-    return display_name(f"{section}.{field}").partition(".")[2]
+def get_state_key(name: str) -> str:
+    """Return a setting's key in the replicated state, which is hashed and so keeps former names."""
+    return _FORMER_NAMES.get(name, name)
 
 
-def stored_field(section: str, field: str) -> str:
-    """Return a field's stored name without its section."""
-    return stored_name(f"{section}.{field}").partition(".")[2]
-
-
-def with_stored_names(values: Iterable[tuple[str, T]]) -> dict[str, T]:
-    """Key `(name, value)` pairs by stored name. The last value of a repeated name wins.
-
-    Raises:
-        DuplicateSettingError: Both names of a setting are present.
-    """
-    given = dict(values)
-    for stored, display in DISPLAY_NAMES.items():
-        if stored in given and display in given:
-            raise DuplicateSettingError(display, stored)
-    return {stored_name(name): value for name, value in given.items()}
+def rename_settings(text: str) -> str:
+    """Replace the former names in a stored text, such as a line of the audit log."""
+    return re.sub(r"\b[a-z]+\.[a-z_]+\b", lambda name: get_current_name(name[0]), text)

@@ -16,7 +16,7 @@ from ringrift.wire.details import (
     WorkDetailView,
     WorkListView,
 )
-from ringrift.wire.views import AuditLineView, AuditView, WaitReasonView
+from ringrift.wire.views import WaitReasonView
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.dashboard import change
@@ -115,15 +115,6 @@ def test_display_name_selects_one_of_two_namesakes(
 def test_circuits_reset_checks_the_name(node: FakeNode, data: Path, name: str, code: int) -> None:
     assert ringrift("circuits", "reset", "--only", name, "--data", data).returncode == code
     assert [action.circuit for action in node.actions] == ([] if code else [name])
-
-
-def test_audit_shows_current_setting_names_except_in_json(node: FakeNode, data: Path) -> None:
-    result = "changed cluster settings: pipeline.fit_first_rows is now 600"
-    line = AuditLineView(index=7, at=1e9, by="n-b7d2", action="", result=result, refused=False)
-    serve(node, "/audit?limit=50", AuditView(lines=(line,)))
-    page = ringrift("audit", "--data", data).stdout
-    assert "anvil-b7d2: " in page and "pipeline.min_new_samples is now 600" in page
-    assert result in ringrift("audit", "--json", "--data", data).stdout
 
 
 @pytest.mark.parametrize(("command", "mode"), [("pause", "paused"), ("resume", "active")])

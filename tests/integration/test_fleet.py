@@ -30,7 +30,7 @@ from tests.support.integration.servers import VOTER, Servers, open_servers
 from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel
 
 AWKWARD_TEXT = "a\\b $HOME \"q\" `id` %h 'y'"
-PIPELINE = {"games_per_shard": 16, "fit_first_rows": 256, "evaluation_simulations": 8}
+PIPELINE = {"games_per_shard": 16, "min_new_samples": 256, "evaluation_simulations": 8}
 HOSTS = {
     "voter1": VOTER,
     "voter2": {**VOTER, "install_dir": "~/opt/a b's %h $HOME"},

@@ -9,7 +9,7 @@ import pytest
 from tests.support.node.process_cluster import SETTINGS, cluster, ringrift
 
 FAST = SETTINGS.replace("'2']", "'1']").replace(
-    "fit_first_rows = 320", "fit_first_rows = 40\nevaluation_share = 1.0"
+    "min_new_samples = 320", "min_new_samples = 40\nevaluation_share = 1.0"
 )
 
 

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.extended
 
 # Disable training, because a node cannot play offline with a model that it has not downloaded.
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(
-    "fit_first_rows = 320", "fit_first_rows = 1000000\nfit_most_rows = 1000000"
+    "min_new_samples = 320", "min_new_samples = 1000000\nfit_most_rows = 1000000"
 )
 
 

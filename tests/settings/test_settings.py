@@ -114,7 +114,7 @@ def test_host_name_is_sanitized_for_command_line(host: str, name: str) -> None:
         ("[http]\nport = 8790\n", "own.toml", "sentinel_port"),
         ("pipeline = 3\n", "own.toml:1", "write [pipeline]"),
         ("[pipeline]\nconfigs = ['hex9_2p']\n", "own.toml:2", "configs"),
-        ("[pipeline]\nfull_considered = 65\n", "own.toml", "full_root_moves"),
+        ("[pipeline]\nfull_root_moves = 65\n", "own.toml", "full_root_moves"),
         ("[node]\nmemory_tiers = [60, 60, 80, 90]\n", "own.toml", "memory_tiers"),
         ("[pipeline\n", "own.toml", "invalid TOML"),
         ("x = " + "[" * 10_000, "own.toml", "nested too deeply"),
@@ -165,8 +165,8 @@ def test_root_moves_that_fit_the_released_default_budgets_are_accepted() -> None
         "RINGRIFT_PIPELINE_CHEAP_CONSIDERED": "8",
     }
     pipeline = scale_search_budget(load_settings("laptop", variables).pipeline, "hex8_2p")
-    assert pipeline.full_considered == pipeline.full_simulations
-    assert pipeline.cheap_considered == pipeline.cheap_simulations
+    assert pipeline.full_root_moves == pipeline.full_simulations
+    assert pipeline.cheap_root_moves == pipeline.cheap_simulations
 
 
 def test_all_allowed_timeout_factors_give_valid_work_timeouts() -> None:

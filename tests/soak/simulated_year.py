@@ -310,7 +310,7 @@ class Simulation:
         """Apply the retention policy and return the bytes used on the fullest disk."""
         needed = {file.sha256 for file in self.state.needed_files()}
         policy = RetentionPolicy(
-            needed=needed, obsolete=set(), spare_bytes=NodeSettings().spare_file_bytes
+            needed=needed, obsolete=set(), spare_bytes=NodeSettings().max_unused_bytes
         )
         for machine in self.machines.values():
             for sha256 in select_for_deletion(machine.files.values(), policy, self.now):
@@ -456,7 +456,7 @@ def main() -> int:
         "the state exceeded its size limit": max(sizes) > MAX_STATE_BYTES,
         "the state is still growing": sizes[-1] > MAX_STATE_GROWTH * sizes[-len(sizes) // 4],
         "a disk exceeded its size limit": max(disks)
-        > MAX_DISK_FACTOR * NodeSettings().spare_file_bytes,
+        > MAX_DISK_FACTOR * NodeSettings().max_unused_bytes,
     }
     print(
         "; ".join(message for message, failed in failures.items() if failed) or "All checks passed."

@@ -4,7 +4,6 @@ import inspect
 
 from ringrift.settings.schema import SECTIONS, Section, describe_fields
 from ringrift.settings.variables import variable_name
-from ringrift.wire.setting_names import display_field
 
 INTRODUCTION = """# Settings
 
@@ -18,11 +17,6 @@ it; in a variable, `backup.to` must be absolute.
 
 `ringrift profile list` lists the built-in profiles. `ringrift profile show NAME --origin` prints
 every value and where it is set.
-
-Some settings have an alias, listed at the end of their section. Profiles, variables,
-`ringrift config` and `POST /actions` accept either name, but using both in the same file,
-environment or request is an error. JSON output, events and the audit log use the alias, and
-version 0.1.0 accepts only the alias.
 """
 
 
@@ -38,15 +32,10 @@ def _render_section(section: str, kind: type[Section]) -> str:
         "| Setting | Default | Range | Description | Variable |",
         "| --- | --- | --- | --- | --- |",
     ]
-    aliases: list[str] = []
     for doc in describe_fields(kind):
-        name = display_field(section, doc.field)
+        name = doc.field
         lines.append(
             f"| `{name}` | `{doc.default}` | {doc.bounds} | {doc.description} | "
             f"`{variable_name(section, name)}` |"
         )
-        if name != doc.field:
-            aliases.append(f"| `{doc.field}` | `{name}` | `{variable_name(section, doc.field)}` |")
-    if aliases:
-        lines += ["", "| Alias | Setting | Variable |", "| --- | --- | --- |", *aliases]
     return "\n".join(lines) + "\n"

@@ -25,6 +25,7 @@ from ringrift.settings.schema import (
     get_config_factor,
 )
 from ringrift.wire.decoding import convert
+from ringrift.wire.setting_names import get_current_name, get_state_key
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 S = TypeVar("S", PipelineSettings, PromotionSettings)
@@ -32,7 +33,7 @@ SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
     "pipeline": PipelineSettings,
     "promotion": PromotionSettings,
 }
-READ_AT_START = ("claim_ttl_s", "release_patience_s")
+READ_AT_START = ("claim_ttl_s", "affinity_timeout_s")
 """Settings that each leader reads from its own profile."""
 NAME = "settings"
 DEEP_SEARCH_FACTOR = 10
@@ -49,7 +50,7 @@ def effective_section(state: ClusterState, base: S) -> S:
     """Return one section of this node's profile with the cluster settings applied."""
     section = next(name for name, kind in SHARED_SECTIONS.items() if isinstance(base, kind))
     overrides = tuple(
-        (name.removeprefix(f"{section}."), row.value)
+        (get_current_name(name).removeprefix(f"{section}."), row.value)
         for name, row in state.settings.rows.items()
         if name.startswith(f"{section}.") and row.value != FROM_PROFILE
     )
@@ -109,7 +110,7 @@ def scale_search_budget(
     pipeline: PipelineSettings, config: str, is_mature: bool = False
 ) -> PipelineSettings:
     """Return the settings with search budgets scaled for a configuration."""
-    factor = get_config_factor(config, pipeline.searches)
+    factor = get_config_factor(config, pipeline.simulation_factors)
     if is_mature:
         factor *= DEEP_SEARCH_FACTOR
     full, cheap = (
@@ -119,9 +120,9 @@ def scale_search_budget(
     return msgspec.structs.replace(
         pipeline,
         full_simulations=full,
-        full_considered=min(full, pipeline.full_considered),
+        full_root_moves=min(full, pipeline.full_root_moves),
         cheap_simulations=cheap,
-        cheap_considered=min(cheap, pipeline.cheap_considered),
+        cheap_root_moves=min(cheap, pipeline.cheap_root_moves),
     )
 
 
@@ -166,8 +167,8 @@ def share_leader_profile(state: ClusterState, settings: Settings) -> list[Comman
     )
     settings = msgspec.structs.replace(settings, pipeline=pipeline)
     missing = tuple(
-        (name, value)
+        (get_state_key(name), value)
         for name, value in list_shared_values(settings)
-        if state.settings.value(name) in (None, FROM_PROFILE)
+        if state.settings.value(get_state_key(name)) in (None, FROM_PROFILE)
     )
     return [ShareSettings(values=missing, by=ADOPTED)] if missing else []

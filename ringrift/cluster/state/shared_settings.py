@@ -9,6 +9,7 @@ from ringrift.cluster.state.parameters import ParameterTable
 from ringrift.cluster.state.results import Done, Effect, Refused
 from ringrift.cluster.state.table import Table
 from ringrift.wire.events import SettingsChanged
+from ringrift.wire.setting_names import rename_settings
 from ringrift.wire.setting_text import describe_adoption, describe_changes
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
@@ -73,7 +74,7 @@ class SharedSettings:
             changes = changes[:MAX_CHANGES_LENGTH] + ("…" if coded else "")
         is_adoption = by == ADOPTED and len(announced) > 1
         names = describe_adoption(len(announced)) if is_adoption else describe_changes(announced)
-        event = SettingsChanged(names=names, count=len(announced))
+        event = SettingsChanged(names=rename_settings(names), count=len(announced))
         return Effect(Done.of("settings_changed", changes=changes), (event,) if announced else ())
 
     def value(self, name: str) -> str | None:

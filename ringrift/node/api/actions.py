@@ -63,7 +63,7 @@ from ringrift.wire.actions import (
     TransferModel,
 )
 from ringrift.wire.pairing import REQUEST_LIFETIME_S
-from ringrift.wire.setting_names import display_name
+from ringrift.wire.setting_names import rename_settings
 from ringrift.wire.setting_text import describe_changes
 from ringrift.wire.token_views import TOKEN_ID_LENGTH
 
@@ -268,7 +268,7 @@ class ActionHandler:
         for command in before:
             await self._submit(command)
         reply = await self._submit(change)
-        summary = describe_changes((display_name(name), value) for name, value in change.values)
+        summary = rename_settings(describe_changes(change.values))
         return ActionReply(reply.index, f"{summary} for the whole cluster")
 
     async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:

@@ -4,7 +4,6 @@ from msgspec.structs import asdict
 
 from ringrift.cluster.pipeline.shared import SHARED_SECTIONS
 from ringrift.settings.schema import SECTIONS, Settings
-from ringrift.wire.setting_names import display_name
 
 HIDDEN = "(set)"
 PUBLIC_TEXT_SETTINGS = frozenset(
@@ -35,7 +34,7 @@ def list_changed_settings(settings: Settings) -> dict[str, str]:
         for field, value in asdict(getattr(settings, section)).items():
             if value != defaults[field]:
                 name = f"{section}.{field}"
-                changed[display_name(name)] = _format_value(name, value)
+                changed[name] = _format_value(name, value)
     return changed
 
 

@@ -41,6 +41,7 @@ from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.files import WRONG_LISTENER
+from ringrift.wire.setting_names import rename_settings
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
@@ -126,10 +127,12 @@ def build_audit_route(state: Callable[[], ClusterState]) -> ApiRoute:
                 index=index,
                 at=line.at_ms / 1000,
                 by=line.actor,
-                action=line.action,
-                result=mark_truncation(line.result)
-                if isinstance(line.result, str)
-                else str(line.result),
+                action=rename_settings(line.action),
+                result=rename_settings(
+                    mark_truncation(line.result)
+                    if isinstance(line.result, str)
+                    else str(line.result)
+                ),
                 refused=line.refused,
             )
             for index, line in state().audit.newest(limit)

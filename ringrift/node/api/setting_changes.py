@@ -18,7 +18,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.settings.conflicts import find_conflicts
 from ringrift.settings.profile import expand_configs
 from ringrift.settings.schema import Settings, SettingsError, validate_settings
-from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
+from ringrift.wire.setting_names import get_current_name, get_state_key
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 
@@ -30,33 +30,35 @@ def build_setting_commands(
     Raises:
         RequestError: A setting is unknown, a value is invalid, or the change adds a conflict.
     """
-    try:
-        values = with_stored_names(values.items())
-    except DuplicateSettingError as error:
-        raise RequestError(400, str(error)) from error
+    given = len(values)
+    values = {get_current_name(name): value for name, value in values.items()}
+    if len(values) < given:
+        raise RequestError(400, "A setting is set twice, once under its former name; remove one")
     defaults = dict(list_shared_values(resolve_initial_configs(state, profile)))
     if CONFIGS_SETTING in values:
-        # Earlier releases ignore a stored `all`. `_validate` reports text that is not JSON.
+        # 0.6.0 ignores a stored `all`. `_validate` reports text that is not JSON.
         with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             configs = expand_configs(msgspec.json.decode(values[CONFIGS_SETTING]))
             values[CONFIGS_SETTING] = msgspec.json.encode(configs).decode()
     for name in values:
         if name not in defaults:
-            known = ", ".join(map(display_name, defaults))
-            raise RequestError(
-                404, f"Unknown cluster setting {display_name(name)}; expected one of {known}"
-            )
+            known = ", ".join(defaults)
+            raise RequestError(404, f"Unknown cluster setting {name}; expected one of {known}")
     resolved = {
         name: defaults[name] if value == FROM_PROFILE else value for name, value in values.items()
     }
     _validate(effective_settings(state, profile), resolved)
     if not follows_profile(state):
         # Every leader must use the same value, so unsetting stores this node's profile value.
-        return [commands.ShareSettings(values=tuple(resolved.items()), by=by)]
-    change = commands.ShareSettings(values=tuple(values.items()), by=by)
+        return [commands.ShareSettings(values=_to_state_pairs(resolved), by=by)]
+    change = commands.ShareSettings(values=_to_state_pairs(values), by=by)
     # First record that the settings were unset, so that their first change can also be undone.
-    unset = tuple((name, FROM_PROFILE) for name in values if name not in state.settings.rows)
+    unset = tuple((key, FROM_PROFILE) for key, _ in change.values if key not in state.settings.rows)
     return [commands.ShareSettings(values=unset, by=ADOPTED), change] if unset else [change]
+
+
+def _to_state_pairs(values: dict[str, str]) -> tuple[tuple[str, str], ...]:
+    return tuple((get_state_key(name), value) for name, value in values.items())
 
 
 def _validate(current: Settings, values: dict[str, str]) -> None:
@@ -66,9 +68,7 @@ def _validate(current: Settings, values: dict[str, str]) -> None:
         try:
             part = with_json_values(getattr(wanted, section), {field: value})
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise RequestError(
-                400, f"{display_name(name)} cannot be {value[:80]}: {error}"
-            ) from error
+            raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
         wanted = msgspec.structs.replace(wanted, **{section: part})
     try:
         validate_settings(wanted, lambda *_: "the cluster's settings")

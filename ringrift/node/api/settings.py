@@ -17,6 +17,7 @@ from ringrift.cluster.state.audit import AuditLine
 from ringrift.cluster.state.shared_settings import SharedSetting
 from ringrift.cluster.state.state import ClusterState
 from ringrift.settings.schema import Settings, describe_fields
+from ringrift.wire.setting_names import get_state_key
 from ringrift.wire.views import FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
 MAX_AUDIT_LINES = 200
@@ -46,10 +47,10 @@ def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
                 default=known[name].default,
                 bounds=known[name].bounds,
                 meaning=known[name].description,
-                history=_build_history(name, row, audited) if row else (),
+                history=_build_history(get_state_key(name), row, audited) if row else (),
             )
             for name, value in list_shared_values(effective)
-            for row in [rows.get(name)]
+            for row in [rows.get(get_state_key(name))]
             for before in [row.before if row else None]
         )
     )

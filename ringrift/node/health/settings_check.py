@@ -8,7 +8,6 @@ from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.settings.conflicts import Conflict, find_conflicts
 from ringrift.settings.schema import Settings
 from ringrift.wire.problems import kinds
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FixStep
 
 CHECK_INTERVAL_S = 2.0
@@ -42,7 +41,7 @@ def _is_shared(conflict: Conflict) -> bool:
 
 
 def _suggest_fix(conflict: Conflict) -> FixStep:
-    assignment = f"{display_name(conflict.setting)}={conflict.value}"
+    assignment = f"{conflict.setting}={conflict.value}"
     if _is_shared(conflict):
         return FixStep(text="Change the setting", command=("config", "set", assignment), voter=True)
     return FixStep(text=f"Set {assignment} in the profile, then restart", command=("restart",))

@@ -44,7 +44,7 @@ class ReplicationService(Service):
             propose=node.propose,
             clock=node.clock,
             blocking=node.bulk,
-            bytes_per_s=node.settings.peers.copy_bytes_per_s,
+            bytes_per_s=node.settings.peers.replication_bytes_per_s,
             wakeup=node.activity.watch(),
             confirm=KeeperClient(node.queries, node.state, node.clock).confirm_drain,
             statuses=lambda: node.gossip.member_statuses(),
@@ -136,5 +136,5 @@ class ReplicationService(Service):
         claimed = state.work.claimed_by(node.me)
         in_use = [file for item in claimed for file in list_input_files(item)]
         return self.scanner.retention_policy(
-            in_use, node.settings.node.spare_file_bytes, self._download_budget
+            in_use, node.settings.node.max_unused_bytes, self._download_budget
         )

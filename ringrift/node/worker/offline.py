@@ -56,7 +56,7 @@ def find_blocker(
     leaderless_s: float, admitted: Admission, pending_bytes: int, settings: WorkerSettings
 ) -> str | None:
     """Return the reason that offline self-play must not run, or None if it should run."""
-    if leaderless_s < settings.autonomy_after_s:
+    if leaderless_s < settings.offline_selfplay_after_s:
         return (
             "idle: the cluster has a leader"
             if leaderless_s == 0
@@ -64,11 +64,11 @@ def find_blocker(
         )
     if "selfplay" not in admitted.kinds:
         return admitted.reason or "self-play is not enabled in worker.kinds"
-    if leaderless_s > settings.autonomy_after_s + settings.autonomy_for_s:
+    if leaderless_s > settings.offline_selfplay_after_s + settings.offline_selfplay_max_s:
         return (
             f"no leader for {format_duration(leaderless_s)}: offline self-play time limit reached"
         )
-    if pending_bytes >= settings.autonomy_bytes:
+    if pending_bytes >= settings.offline_selfplay_max_bytes:
         return f"offline self-play size limit reached: {format_size(pending_bytes)} unregistered"
     return None
 

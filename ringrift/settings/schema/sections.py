@@ -1,7 +1,7 @@
 """Node settings with their defaults, bounds and descriptions.
 
-The settings reference is generated from these types. Field names are in the replicated state and
-must not change; `ringrift.wire.setting_names` gives some fields a different name for users.
+The settings reference is generated from these types. Users' files and the replicated state contain
+the names, so a renamed field needs a row in `ringrift.wire.setting_names`.
 """
 
 from typing import Annotated, Literal
@@ -146,7 +146,7 @@ class NodeSettings(Section, frozen=True):
     disk_floor_bytes: Annotated[
         int, Meta(ge=0, description="free disk space below which no new work is claimed")
     ] = 2_000_000_000
-    spare_file_bytes: Annotated[
+    max_unused_bytes: Annotated[
         int,
         Meta(ge=0, description="disk space for games and models that are no longer needed"),
     ] = 10 << 30
@@ -194,13 +194,13 @@ class WorkerSettings(Section, frozen=True):
             "`warn`, the node keeps working and its results count"
         ),
     ] = "quarantine"
-    autonomy_after_s: Annotated[
+    offline_selfplay_after_s: Annotated[
         Seconds, Meta(description="time without a leader before offline self-play starts")
     ] = 60.0
-    autonomy_for_s: Annotated[
+    offline_selfplay_max_s: Annotated[
         Seconds, Meta(description="maximum duration of offline self-play")
     ] = 86_400.0
-    autonomy_bytes: Annotated[
+    offline_selfplay_max_bytes: Annotated[
         int, Meta(ge=0, description="maximum size of stored offline self-play games")
     ] = 10 << 30
     exit_when_idle_s: Annotated[
@@ -272,13 +272,13 @@ class PipelineSettings(Section, frozen=True):
     full_simulations: Annotated[
         Budget, Meta(description="simulations per full search, which produces a policy target")
     ] = 12
-    full_considered: Annotated[
+    full_root_moves: Annotated[
         Budget, Meta(description="root moves considered by a full search, up to its simulations")
     ] = 6
     cheap_simulations: Annotated[
         Budget, Meta(description="simulations per cheap search, used for all other moves")
     ] = 4
-    cheap_considered: Annotated[
+    cheap_root_moves: Annotated[
         Budget, Meta(description="root moves considered by a cheap search, up to its simulations")
     ] = 2
     full_fraction: Annotated[
@@ -383,13 +383,13 @@ class PipelineSettings(Section, frozen=True):
             "and window, so that long games need as many games as short ones"
         ),
     ] = MAX_SAMPLES_PER_GAME
-    fit_first_rows: Annotated[
+    min_new_samples: Annotated[
         Count, Meta(description="lower bound on the new full-search samples that trigger training")
     ] = 1_500
-    fit_most_rows: Annotated[
+    max_new_samples: Annotated[
         Count, Meta(description="upper bound on the new full-search samples that trigger training")
     ] = 40_000
-    fit_rows_share: Annotated[
+    new_samples_fraction: Annotated[
         float,
         Meta(
             gt=0,
@@ -401,7 +401,7 @@ class PipelineSettings(Section, frozen=True):
     max_reuse: Annotated[
         float, Meta(gt=0, le=100, description="maximum training samples drawn per new sample")
     ] = 3.0
-    window_start_rows: Annotated[
+    window_start_samples: Annotated[
         Count,
         Meta(
             description="number of full-search samples beyond which the training window grows "
@@ -409,7 +409,7 @@ class PipelineSettings(Section, frozen=True):
         ),
     ] = 20_000
     batch_size: Annotated[Count, Meta(description="samples per training step")] = 128
-    card_batch_size: Annotated[
+    gpu_batch_size: Annotated[
         Count,
         Meta(description="batch size of GPU training jobs with enough samples for 1,000 steps"),
     ] = 1024
@@ -458,7 +458,7 @@ class PipelineSettings(Section, frozen=True):
             "(default 1), such as hexagonal_4p=2"
         ),
     ] = ()
-    searches: Annotated[
+    simulation_factors: Annotated[
         tuple[str, ...],
         Meta(
             description="self-play simulation multipliers by game configuration, from 0.25 to 4 "
@@ -512,7 +512,7 @@ class PipelineSettings(Section, frozen=True):
             "board",
         ),
     ] = 1.0
-    release_patience_s: Annotated[
+    affinity_timeout_s: Annotated[
         Seconds,
         Meta(
             description="time after which any capable node may claim work reserved for specific "
@@ -636,7 +636,7 @@ class PeersSettings(Section, frozen=True):
             "socks5://[USER:PASSWORD@]HOST:PORT; empty means direct connections",
         ),
     ] = ""
-    copy_bytes_per_s: Annotated[
+    replication_bytes_per_s: Annotated[
         int,
         Meta(
             ge=1,

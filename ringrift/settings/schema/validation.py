@@ -15,7 +15,6 @@ from ringrift.settings.schema.sections import (
 )
 from ringrift.wire.address import parse_address
 from ringrift.wire.proxy import parse_proxy
-from ringrift.wire.setting_names import display_field
 
 _DOMAIN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,253}")
 
@@ -92,11 +91,11 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
     _check_peers(settings.peers, origin)
     _check_alerts(settings.alerts, origin)
     pipeline = settings.pipeline
-    # Profiles for 0.1.0 may set only the root moves, relying on its larger default budgets.
-    for kind, released_default in (("full", 32), ("cheap", 8)):
-        considered: int = getattr(pipeline, f"{kind}_considered")
-        if considered > max(released_default, getattr(pipeline, f"{kind}_simulations")):
-            where = origin("pipeline", f"{kind}_considered", f"{kind}_simulations")
+    # Smaller values are only capped, so that lowering a budget alone does not invalidate a profile.
+    for kind, tolerated in (("full", 32), ("cheap", 8)):
+        root_moves: int = getattr(pipeline, f"{kind}_root_moves")
+        if root_moves > max(tolerated, getattr(pipeline, f"{kind}_simulations")):
+            where = origin("pipeline", f"{kind}_root_moves", f"{kind}_simulations")
             raise SettingsError(
                 f"{where}: [pipeline] {kind}_root_moves: must not exceed {kind}_simulations"
             )
@@ -112,16 +111,16 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
         try:
             return tuple(parse_factor(item)[0] for item in getattr(pipeline, field))
         except ValueError as error:
-            where, label = origin("pipeline", field), display_field("pipeline", field)
-            raise SettingsError(f"{where}: [pipeline] {label}: {error}") from error
+            where = origin("pipeline", field)
+            raise SettingsError(f"{where}: [pipeline] {field}: {error}") from error
 
     for section, field, names in (
         ("pipeline", "configs", pipeline.configs),
         ("pipeline", "priorities", parse_config_names("priorities")),
-        ("pipeline", "searches", parse_config_names("searches")),
+        ("pipeline", "simulation_factors", parse_config_names("simulation_factors")),
         ("worker", "kinds", settings.worker.kinds),
     ):
         repeated = [name for name in names if names.count(name) > 1]
         if repeated:
-            where, label = origin(section, field), display_field(section, field)
-            raise SettingsError(f"{where}: [{section}] {label}: lists {repeated[0]} more than once")
+            where = origin(section, field)
+            raise SettingsError(f"{where}: [{section}] {field}: lists {repeated[0]} more than once")

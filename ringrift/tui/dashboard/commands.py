@@ -10,7 +10,6 @@ from ringrift.tui.dashboard.page import Frame, Route
 from ringrift.tui.dashboard.screens import SCREENS
 from ringrift.tui.dashboard.session import Intent, RunAction
 from ringrift.tui.dashboard.state import ClusterData
-from ringrift.wire.setting_names import display_name
 
 MAX_SUGGESTIONS: Final = 40
 ALL: Final = "all"
@@ -55,7 +54,7 @@ def _list_names(data: ClusterData, kind: str) -> dict[str, str]:
             return {view.name: view.name for view in data.status.feedback or ()}
         case "setting":
             view = data.get(queries.SETTINGS)
-            return {display_name(s.name): s.name for s in (view.settings if view else ())}
+            return {s.name: s.name for s in (view.settings if view else ())}
         case _:
             return {}
 

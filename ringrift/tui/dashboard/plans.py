@@ -13,7 +13,6 @@ from ringrift.tui.dashboard.setting_values import format_value
 from ringrift.tui.dashboard.state import ClusterData
 from ringrift.wire import actions as api
 from ringrift.wire.impact import action_warnings, find_obstacle, find_revocation_obstacle
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
 
 
@@ -385,7 +384,7 @@ def find_setting(data: ClusterData, name: str) -> SettingView | None:
 def plan_setting_undo(data: ClusterData, names: Sequence[str]) -> Plan:
     settings = [setting for name in names if (setting := find_setting(data, name))]
     changes = [
-        f"{display_name(s.name)} changes from {format_value(s.value)} to {format_value(s.before)}"
+        f"{s.name} changes from {format_value(s.value)} to {format_value(s.before)}"
         for s in settings
     ]
     values = tuple((s.name, s.undo_value) for s in settings if s.undo_value is not None)

@@ -31,7 +31,7 @@ from tests.support.cluster.state.cluster import (
 )
 
 GOLDEN = Path(__file__).with_name("golden")
-PIPELINE = PipelineSettings(selfplay_games_per_item=64, fit_first_rows=960, evaluation_share=1.0)
+PIPELINE = PipelineSettings(selfplay_games_per_item=64, min_new_samples=960, evaluation_share=1.0)
 # Results of 20 openings of each generation against random, the heuristic and the champion.
 STRENGTHS = {
     1: {"random-1": (2, 6, 12), "heuristic-2": (16, 4, 0)},

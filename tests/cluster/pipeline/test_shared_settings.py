@@ -64,10 +64,10 @@ def test_unsupported_settings_are_ignored() -> None:
         ({"pipeline.batch_size": "0"}, 400, "pipeline.batch_size cannot be 0: Expected"),
         ({"pipeline.batch_size": "many"}, 400, "cannot be many"),
         ({"pipeline.configs": '["hex9_2p"]'}, 400, "cannot be"),
-        ({"pipeline.full_considered": "64"}, 400, "must not exceed full_simulations"),
+        ({"pipeline.full_root_moves": "64"}, 400, "must not exceed full_simulations"),
         ({"pipeline.priorities": '["hex9_2p=2"]'}, 400, "'hex9_2p' is unknown"),
         ({"pipeline.priorities": '["hex8_2p=5"]'}, 400, "'hex8_2p=5' needs a number from 0.25 to"),
-        ({"pipeline.searches": '["hex8_2p=64"]'}, 400, "'hex8_2p=64' needs a number"),
+        ({"pipeline.simulation_factors": '["hex8_2p=64"]'}, 400, "'hex8_2p=64' needs a number"),
         ({"pipeline.priorities": '["hex8_2p"]'}, 400, "needs a number .*, as in hex8_2p=2"),
         ({"pipeline.priorities": '["hex8_2p=nan"]'}, 400, "needs a number from 0.25 to 4"),
         ({"pipeline.priorities": '["hex8_2p=2","hex8_2p=3"]'}, 400, "hex8_2p more than"),
@@ -85,10 +85,10 @@ def test_related_settings_are_validated_together() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     ledger.do(shared.share_leader_profile(ledger.state, FIRST)[0])
-    together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
+    together = {"pipeline.full_root_moves": "64", "pipeline.full_simulations": "128"}
     build_setting_commands(ledger.state, SECOND, together, "n")
     with pytest.raises(RequestError, match="must not exceed"):
-        build_setting_commands(ledger.state, SECOND, {"pipeline.full_considered": "64"}, "n")
+        build_setting_commands(ledger.state, SECOND, {"pipeline.full_root_moves": "64"}, "n")
 
 
 def test_leader_profile_fills_only_unset_settings() -> None:

@@ -25,7 +25,7 @@ from tests.support.cluster.state.cluster import (
     win_promotion,
 )
 
-SETTINGS = PipelineSettings(configs=(CONFIG,), fit_first_rows=1)
+SETTINGS = PipelineSettings(configs=(CONFIG,), min_new_samples=1)
 
 
 def make_ledger() -> Ledger:

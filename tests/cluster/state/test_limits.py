@@ -91,7 +91,7 @@ def test_full_registry_refuses_models_and_stops_training(
     assert ledger.state.work.rows[item].state == "claimed"
     ledger.do(c.CancelWork(item=item, by="n"))
     ledger.register(2)
-    eager = PipelineSettings(fit_first_rows=1)
+    eager = PipelineSettings(min_new_samples=1)
     bounds("ringrift.cluster.state.models", MAX_MODELS=2)
     assert schedule_training(ledger.state, eager) != []
     bounds("ringrift.cluster.state.models", MAX_MODELS=1)

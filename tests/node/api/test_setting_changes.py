@@ -77,7 +77,7 @@ def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
     [
         ("promotion.minimum_games", 100),
         ("promotion.minimum_openings", 21),
-        ("pipeline.fit_first_rows", 50_000),
+        ("pipeline.min_new_samples", 50_000),
         ("pipeline.max_reuse", 0.0001),
         ("pipeline.timeout_factor", 0.0001),
     ],

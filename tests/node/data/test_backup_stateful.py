@@ -44,7 +44,7 @@ from tests.support.node.data.replication import confirm_all
 
 pytestmark = pytest.mark.extended
 
-WINDOW = "pipeline.window_start_rows"
+WINDOW = "pipeline.window_start_samples"
 WIDE, NARROW = "1000000", "16"
 PROFILE = Settings("test")
 GRACE_S = PROFILE.pipeline.undo_grace_s

@@ -27,7 +27,7 @@ from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command, sh
 from tests.support.paths import FAKE_JOB, create_files
 from tests.support.waiting import sleep_until
 
-SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
+SETTINGS = WorkerSettings(offline_selfplay_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
 ALL = Admission(get_args(Kind))
 
 

@@ -31,7 +31,7 @@ claim_interval_s = 0.05
 [pipeline]
 selfplay_games_per_item = 16
 games_per_shard = 4
-fit_first_rows = 320
+min_new_samples = 320
 """
 LOG_TAIL_LINES = 10
 

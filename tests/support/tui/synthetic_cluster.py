@@ -562,7 +562,7 @@ class SyntheticCluster:
                     default='["hex8_2p"]', meaning="Game configurations to train.", history=(),
                 ),
                 v.SettingView(
-                    name="pipeline.card_batch_size", value="256", by=change.by, before="1024",
+                    name="pipeline.gpu_batch_size", value="256", by=change.by, before="1024",
                     default="1024", bounds="≥ 1", meaning="Samples per step.", history=(change,),
                 ),
             )

@@ -68,7 +68,7 @@ async def test_rejected_setting_can_be_corrected(cluster):
         await ui.type(":set pipeline.gpu_batch_size=-1\r\r")
         assert "Expected a [positive] number" in ui.dialog
         await ui.type("64\r")
-        assert ui.client.actions == [api.ShareSettings((("pipeline.card_batch_size", "64"),))]
+        assert ui.client.actions == [api.ShareSettings((("pipeline.gpu_batch_size", "64"),))]
 
 
 @pytest.mark.extended
@@ -115,7 +115,7 @@ async def test_keys_typed_while_a_page_loads_do_not_run_as_actions(cluster):
         await ui.type("3\r/empty\r\x1b\x1bl/queue\r")
         assert not ui.client.actions and not ui.app._exit and ui.app.session.table_filter == "queue"
         await ui.type("9e512\r")
-        assert ui.client.actions == [api.ShareSettings((("pipeline.card_batch_size", "512"),))]
+        assert ui.client.actions == [api.ShareSettings((("pipeline.gpu_batch_size", "512"),))]
 
 
 async def test_keys_typed_while_no_node_responds_are_discarded(cluster, monkeypatch):

@@ -48,7 +48,7 @@ def plan(cluster, command):
         ),
         (
             "undo pipeline.gpu_batch_size",
-            api.ShareSettings(values=(("pipeline.card_batch_size", "1024"),)),
+            api.ShareSettings(values=(("pipeline.gpu_batch_size", "1024"),)),
         ),
     ],
 )

@@ -269,7 +269,6 @@ def test_open_game_stays_when_the_cluster_replaces_it(cluster):
 def test_settings_use_current_names_and_list_changed_values_first(cluster):
     screen = PureDashboard(cluster, "settings")
     assert "256" in screen.find_line("▌pipeline.gpu_batch_size") and "#640118" in screen.text
-    assert "card_batch_size" not in screen.text
 
 
 def test_loss_charts_name_their_axes(cluster):

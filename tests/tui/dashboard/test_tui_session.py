@@ -225,8 +225,8 @@ def test_log_viewer_follows_until_the_cursor_moves(cluster):
         ("cancel #2 3", ["2", "3"]),
         ("retry", ["1"]),
         ("pause hex8_3p", ["hex8_3p"]),
-        ("set pipeline.gpu_batch_size=64", ["pipeline.card_batch_size"]),
-        ("undo pipeline.card_batch_size", ["pipeline.card_batch_size"]),
+        ("set pipeline.gpu_batch_size=64", ["pipeline.gpu_batch_size"]),
+        ("undo pipeline.gpu_batch_size", ["pipeline.gpu_batch_size"]),
         ("reset-all", []),
     ],
 )

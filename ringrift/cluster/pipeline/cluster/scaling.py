@@ -114,11 +114,11 @@ def scale_settings(
         affordable = min(MAX_SURPLUS_SIMULATIONS, rate * settings.max_reuse / capacity)
         search = max(1, int(affordable / simulations))
     samples = max(1, scale // search)
-    window = settings.window_start_rows
+    window = settings.window_start_samples
     return replace(
         settings,
-        fit_most_rows=settings.fit_most_rows * samples,
-        window_start_rows=max(window, min(MAX_WINDOW_START, window * samples)),
+        max_new_samples=settings.max_new_samples * samples,
+        window_start_samples=max(window, min(MAX_WINDOW_START, window * samples)),
         selfplay_games_per_item=min(ENDLESS_GAMES, settings.selfplay_games_per_item * samples),
         games_per_shard=min(ENDLESS_GAMES, settings.games_per_shard * samples),
         full_simulations=min(MAX_SIMULATIONS, settings.full_simulations * search),

@@ -166,9 +166,9 @@ def build_selfplay_item(
         parallel_games=settings.parallel_games,
         games_per_shard=settings.games_per_shard,
         full_simulations=settings.full_simulations,
-        full_considered=settings.full_considered,
+        full_considered=settings.full_root_moves,
         cheap_simulations=settings.cheap_simulations,
-        cheap_considered=settings.cheap_considered,
+        cheap_considered=settings.cheap_root_moves,
         full_fraction=settings.full_fraction,
     )
     return AddWork(

@@ -21,7 +21,7 @@ from ringrift.cluster.state.work import MAIN_TRACK, MAX_TRAINING_SHARDS
 from ringrift.wire.archive import is_archive_run
 
 PART_SIZE_FACTOR: Final = 10
-"""Archive samples per training job, as a multiple of `pipeline.window_start_rows`."""
+"""Archive samples per training job, as a multiple of `pipeline.window_start_samples`."""
 MAX_ARCHIVE_SHARDS: Final = 12_000
 """Limit that `ringrift import` enforces. It leaves half of the usual index size for self-play."""
 
@@ -57,7 +57,7 @@ def select_archive_shards(
     config: str,
     selfplay: Sequence[Shard],
     attempted: Coverage,
-    window_start_rows: int,
+    window_start_samples: int,
     usable: Callable[[Shard], bool],
 ) -> ArchiveSelection:
     """Choose the archive shards for a training job.
@@ -67,7 +67,7 @@ def select_archive_shards(
         config: The game configuration.
         selfplay: The job's self-play window.
         attempted: What earlier jobs have covered.
-        window_start_rows: The size below which a window is filled up from the archive.
+        window_start_samples: The size below which a window is filled up from the archive.
         usable: Returns whether a shard's file is available.
     """
     totals = state.shards.totals_for(config)
@@ -79,13 +79,13 @@ def select_archive_shards(
     def is_lost(shard: Shard) -> bool:
         return not state.has_reachable_holder(shard.holders, frozenset())
 
-    max_samples = PART_SIZE_FACTOR * window_start_rows
+    max_samples = PART_SIZE_FACTOR * window_start_samples
     part, deferred = _take_part(untrained, max_samples, room, usable, is_lost)
     covered = Coverage(
         totals.games - sum(shard.facts.games for shard in deferred),
         totals.full_rows - sum(shard.facts.full_rows for shard in deferred),
     )
-    missing = window_start_rows - sum(shard.facts.full_rows for shard in selfplay)
+    missing = window_start_samples - sum(shard.facts.full_rows for shard in selfplay)
     missing -= sum(shard.facts.decisions for shard in part)
     filler: list[Shard] = []
     taken = {shard.facts.sha256 for shard in part}

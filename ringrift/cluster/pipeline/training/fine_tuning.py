@@ -78,7 +78,7 @@ def estimate_shortfall(
     if seed is None:
         return None
     # Shards outside the window are retired, so a longer wait might never end.
-    max_samples = min(MAX_WAIT_FACTOR * settings.fit_first_rows, settings.window_start_rows)
+    max_samples = min(MAX_WAIT_FACTOR * settings.min_new_samples, settings.window_start_samples)
     games = 0
     samples = 0
     for shard in state.shards.newest_first(config):

@@ -208,9 +208,9 @@ def _compute_threshold(state: ClusterState, config: str, settings: PipelineSetti
         counted = count_lineage_samples(state, config, settings)
     threshold = training_threshold(
         counted,
-        share=settings.fit_rows_share,
-        first=settings.fit_first_rows,
-        most=scale_settings(state, config, settings).fit_most_rows,
+        share=settings.new_samples_fraction,
+        first=settings.min_new_samples,
+        most=scale_settings(state, config, settings).max_new_samples,
     )
     return round(threshold * factor)
 
@@ -293,7 +293,7 @@ def plan_training_job(
     needs = Needs(gpu=needs.gpu or is_gpu_only(job))
     if needs.gpu:
         samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS
-        largest = max(settings.batch_size, settings.card_batch_size)
+        largest = max(settings.batch_size, settings.gpu_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     network = job.preset or (None if parent is None else find_preset(architecture_name(parent)))
     if network in GROWTH_STEPS and not needs.gpu:
@@ -346,7 +346,7 @@ def _select_window(
         config,
         selfplay,
         _find_attempted_coverage(state, config),
-        settings.window_start_rows,
+        settings.window_start_samples,
         is_reachable,
     )
     window = [*archive.shards, *selfplay]
@@ -360,7 +360,7 @@ def compute_training_window(state: ClusterState, config: str, settings: Pipeline
     _, factor = count_selfplay_samples(state, config, settings)
     counted = count_lineage_samples(state, config, settings)
     window = round(
-        window_rows(counted, scale_settings(state, config, settings).window_start_rows) * factor
+        window_rows(counted, scale_settings(state, config, settings).window_start_samples) * factor
     )
     return min(window, MAX_WINDOW_SAMPLES)
 

@@ -16,7 +16,7 @@ from ringrift.stats.feedback.regression import flag_regressions
 from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.scores import Score
 from ringrift.wire.problems import kinds
-from ringrift.wire.setting_names import display_name
+from ringrift.wire.setting_names import get_current_name
 from ringrift.wire.views import FixStep, ProblemView
 
 RECENT_TESTS: Final = 5
@@ -77,7 +77,7 @@ def _list_changes(scan: Scan, holder: Model, weaker: Sequence[Model]) -> Iterato
     """Describe what changed between the title holder and the oldest of the weaker models."""
     oldest = weaker[-1]
     settings = [
-        display_name(name)
+        get_current_name(name)
         for name, row in scan.state.settings.rows.items()
         if holder.index < row.index < oldest.index
     ]

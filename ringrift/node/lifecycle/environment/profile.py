@@ -9,7 +9,6 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import SECTIONS, Settings, SettingsError
 from ringrift.wire.problems import kinds
-from ringrift.wire.setting_names import display_name
 
 POLL_INTERVAL_S = 5.0
 
@@ -40,7 +39,7 @@ class ProfileMonitor:
         except SettingsError as error:
             return EnvironmentFault(kinds.PROFILE_INVALID, str(error))
         changed = [
-            display_name(f"{section}.{field}")
+            f"{section}.{field}"
             for section, kind in SECTIONS.items()
             for field in kind.__struct_fields__
             if getattr(getattr(loaded, section), field)

@@ -73,7 +73,7 @@ class Disk:
         unneeded = sum(file.bytes for file in self.files.values() if file.sha256 not in needed)
         budget = DiskBudget(self.free_bytes, self.settings.disk_floor_bytes, caches.sizes, unneeded)
         self._evict(caches.select_evictions(budget))
-        policy = RetentionPolicy(needed, obsolete, self.settings.spare_file_bytes, budget)
+        policy = RetentionPolicy(needed, obsolete, self.settings.max_unused_bytes, budget)
         for sha256 in select_for_deletion(self.files.values(), policy, now):
             self.free_bytes += self.files.pop(sha256).bytes
 

@@ -38,7 +38,6 @@ from ringrift.tui.draw.lines import (
 )
 from ringrift.tui.draw.table import Column, Table
 from ringrift.wire.details import NodeDetailView
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import NodeView, WorkView
 
 LOAD_WINDOW_S: Final = 6 * HOUR_S
@@ -137,7 +136,7 @@ def _draw_facts(
         expiry = f"expires in {text.about(node.certificate_expires_s)}"
         rows.append([dim("certificate"), separate([expiry, dim("signer" if node.signer else "")])])
     if detail is not None and detail.profile is not None:
-        changed = [f"{display_name(n)}={value}" for n, value in (detail.settings or {}).items()]
+        changed = [f"{n}={value}" for n, value in (detail.settings or {}).items()]
         rows.append([dim("profile"), separate([detail.profile, dim(" ".join(changed))])])
     return panel("MACHINE", align(rows), width, node.id)
 

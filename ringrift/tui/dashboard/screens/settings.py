@@ -11,7 +11,6 @@ from ringrift.tui.dashboard.state import ClusterData
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Content, Line, Span, align, dim, panel, stack, strong, wrap
 from ringrift.tui.draw.table import Column, Table
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import ADOPTED, SettingView
 
 MAX_VALUE_WIDTH: Final = 24
@@ -27,7 +26,7 @@ def draw(frame: Frame) -> list[Line]:
     body = wrap(describe_setting(setting), width - 2)[:3] + _list_changes(data, setting)
     height = frame.height - len(table) - gap
     note = f"currently {format_value(setting.value)}"
-    return stack(table, panel(display_name(setting.name), body, width, note, height), gap=gap)
+    return stack(table, panel(setting.name, body, width, note, height), gap=gap)
 
 
 def _is_changed(setting: SettingView) -> bool:
@@ -59,7 +58,7 @@ def _build_table(frame: Frame) -> Table[SettingView]:
         name="settings",
         title="SETTINGS",
         columns=[
-            Column("SETTING", lambda s: (strong if _is_changed(s) else Span)(display_name(s.name))),
+            Column("SETTING", lambda s: (strong if _is_changed(s) else Span)(s.name)),
             Column(
                 "VALUE",
                 lambda s: Span(_shorten(s.value), theme.GOOD if _is_changed(s) else theme.PLAIN),

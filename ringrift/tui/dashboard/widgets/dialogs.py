@@ -13,7 +13,6 @@ from textual.widgets import Button, Input, Label, Static
 
 from ringrift.tui.dashboard.setting_values import describe_setting
 from ringrift.tui.draw import theme
-from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import SettingView
 
 DESCRIPTION_WIDTH = 59
@@ -95,7 +94,7 @@ class SettingDialog(ModalScreen[str | None]):
 
     def compose(self) -> ComposeResult:
         with Vertical(classes="dialog"):
-            yield Label(f"Set {display_name(self._setting.name)}", classes="question", markup=False)
+            yield Label(f"Set {self._setting.name}", classes="question", markup=False)
             yield Label(describe_setting(self._setting), markup=False)
             yield Input(self._value, compact=True)
             if self._error:

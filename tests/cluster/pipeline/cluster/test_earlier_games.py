@@ -43,7 +43,7 @@ def test_window_and_search_are_those_of_a_mature_model_but_the_first_job_is_not_
     own, inherited = (import_model(Ledger.bootstrap(), it).state for it in (sha(1), BUILTIN))
     assert count_lineage_samples(own, CONFIG, SETTINGS) == 0
     assert count_lineage_samples(inherited, CONFIG, SETTINGS) > SETTINGS.deep_search_samples
-    assert compute_training_window(inherited, CONFIG, SETTINGS) > 10 * SETTINGS.window_start_rows
+    assert compute_training_window(inherited, CONFIG, SETTINGS) > 10 * SETTINGS.window_start_samples
     waits = {compute_required_new_samples(state, CONFIG, SETTINGS) for state in (own, inherited)}
     assert len(waits) == 1
 

@@ -52,7 +52,9 @@ KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
 VOTERS, CPU_NODES = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))
 GPU_NODES = tuple(f"gpu-{number}" for number in range(4))
-PIPELINE = PipelineSettings(configs=CONFIGS, network="v2", fit_first_rows=960, fit_most_rows=2_000)
+PIPELINE = PipelineSettings(
+    configs=CONFIGS, network="v2", min_new_samples=960, max_new_samples=2_000
+)
 TIMEOUTS = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=60.0, unclaimed_s=300.0)
 POLL_INTERVAL_S, DEAD_AFTER_S, HOUR_S = 10.0, 20.0, 3_600.0
 # A larger model would move to the GPU track, which never falls back; see test_tracks.py.

@@ -34,7 +34,7 @@ def test_gpu_node_starts_a_larger_model_next_to_the_small_one():
 
 @pytest.mark.parametrize(("samples", "batch_size"), [(1_000, 64), (62_000, 512), (10**6, 1024)])
 def test_gpu_batch_grows_with_the_job_and_raises_the_learning_rate(samples, batch_size):
-    cluster = Cluster(window_start_rows=10**7, batch_size=64, max_reuse=8)
+    cluster = Cluster(window_start_samples=10**7, batch_size=64, max_reuse=8)
     cluster.add_gpu()
     cluster.play(full_rows=samples, decisions=samples, games=samples // 16, first_game=10**6)
     job = cluster.plan()["gpu"].payload
@@ -197,7 +197,7 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_
         )
     scaled = scale_settings(cluster.state, CONFIG, settings)
     assert scaled.full_simulations == 12
-    assert scaled.fit_most_rows == 40_000 * scale
-    assert scaled.window_start_rows == min(250_000, 20_000 * scale)
+    assert scaled.max_new_samples == 40_000 * scale
+    assert scaled.window_start_samples == min(250_000, 20_000 * scale)
     fixed = replace(settings, scale_with_throughput=False)
     assert scale_settings(cluster.state, CONFIG, fixed) == fixed

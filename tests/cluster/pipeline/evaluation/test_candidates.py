@@ -252,7 +252,7 @@ def test_evaluator_that_never_claims_is_not_awaited_forever() -> None:
     while cluster.state.models.rows[model].verdict is None:
         assert cluster.now < 3600
         cluster.run_job("n")
-        cluster.now += cluster.settings.pipeline.release_patience_s
+        cluster.now += cluster.settings.pipeline.affinity_timeout_s
         for item in list(cluster.state.work.pending()):
             if item.target == "n1":
                 cluster.do(c.ReleaseWork(item=item.id))

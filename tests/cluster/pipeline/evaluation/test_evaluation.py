@@ -35,7 +35,7 @@ from tests.support.cluster.state.cluster import (
     win_promotion,
 )
 
-PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
+PIPELINE = PipelineSettings(min_new_samples=320, evaluation_share=1.0)
 PROMOTION = PromotionSettings()
 STRONG = (0, 0, 20)
 EVEN = (5, 10, 5)

@@ -41,7 +41,7 @@ OTHER = "hex8_3p"
 PIPELINE = PipelineSettings(
     transfer=False,
     configs=(CONFIG, OTHER),
-    fit_first_rows=10,
+    min_new_samples=10,
     feedback_velocity=False,
     feedback_promotion=False,
 )
@@ -341,7 +341,7 @@ class QualityScenario:
 
     def __init__(self, quality: ShardQuality | UnsetType = GOOD) -> None:
         self.settings = PipelineSettings(
-            configs=(CONFIG,), fit_first_rows=1_280, fit_most_rows=1_280, feedback_quality=False
+            configs=(CONFIG,), min_new_samples=1_280, max_new_samples=1_280, feedback_quality=False
         )
         self.ledger, self.shards = Ledger.bootstrap(), 100
         self.play(quality, quality, quality, quality)

@@ -12,7 +12,7 @@ from tests.support.cluster.state.cluster import CONFIG, sha
 
 
 def configure(cluster, **settings):
-    cluster.settings = type(cluster.settings)(fit_first_rows=900, fit_most_rows=900, **settings)
+    cluster.settings = type(cluster.settings)(min_new_samples=900, max_new_samples=900, **settings)
 
 
 @pytest.mark.parametrize(

@@ -168,7 +168,9 @@ def test_unsupported_priorities_are_ignored() -> None:
 def test_game_time_estimate_uses_the_latest_search_budget():
     ledger = Ledger.bootstrap()
     for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
-        item = ledger.add(build_selfplay_item(SMALL, PipelineSettings(searches=searches)).payload)
+        item = ledger.add(
+            build_selfplay_item(SMALL, PipelineSettings(simulation_factors=searches)).payload
+        )
         claim = ledger.claim().claim
         ledger.finish_selfplay(item, claim, game_s * SELFPLAY_DONE.games)
     found = ShareAllocator().compute(ledger.state, PipelineSettings(), None, ledger.clock_offset_ms)
@@ -177,11 +179,11 @@ def test_game_time_estimate_uses_the_latest_search_budget():
 
 def test_search_budget_is_scaled_per_configuration() -> None:
     settings = PipelineSettings(
-        searches=(f"{LARGE}=2", f"{SMALL}=0.25"),
+        simulation_factors=(f"{LARGE}=2", f"{SMALL}=0.25"),
         full_simulations=32,
-        full_considered=16,
+        full_root_moves=16,
         cheap_simulations=8,
-        cheap_considered=8,
+        cheap_root_moves=8,
     )
     queued = [build_selfplay_item(config, settings).payload for config in (LARGE, SMALL, THIRD)]
     assert [(work.full_simulations, work.full_considered) for work in queued] == [

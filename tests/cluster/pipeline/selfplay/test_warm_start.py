@@ -40,7 +40,7 @@ def test_warm_start_games_are_queued_until_the_first_model_exists() -> None:
     assert needs_more_samples(ledger.state, CONFIG, WARM)
     model = ledger.publish(7)
     assert next_games(ledger).active_teacher is None
-    assert compute_required_new_samples(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
+    assert compute_required_new_samples(ledger.state, CONFIG, WARM) == WARM.min_new_samples
 
     work = EvaluationWork(candidate=model, opponent=HEURISTIC, openings=20, simulations=8)
     outcome = match(4, 10, 6)
@@ -86,5 +86,5 @@ def test_warm_start_is_off_by_default() -> None:
     ledger = Ledger.bootstrap()
     assert (
         compute_required_new_samples(ledger.state, CONFIG, PipelineSettings())
-        == WARM.fit_first_rows
+        == WARM.min_new_samples
     )

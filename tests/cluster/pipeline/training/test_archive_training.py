@@ -30,7 +30,7 @@ from tests.support.cluster.state.cluster import (
 
 SETTINGS = PipelineSettings()
 SHARD_SAMPLES = 80 * MAX_SHARD_GAMES
-PART_SAMPLES = PART_SIZE_FACTOR * SETTINGS.window_start_rows
+PART_SAMPLES = PART_SIZE_FACTOR * SETTINGS.window_start_samples
 
 
 @pytest.fixture

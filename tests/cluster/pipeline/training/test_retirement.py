@@ -28,7 +28,7 @@ from tests.support.replacing import ConstantPatcher
 
 SETTINGS = PipelineSettings()
 # Keeps the newest 25 of 100 shards, including the reserve.
-SMALL_WINDOW = replace(SETTINGS, window_start_rows=1_600)
+SMALL_WINDOW = replace(SETTINGS, window_start_samples=1_600)
 
 
 def with_shards(state_format=NEWEST):
@@ -80,7 +80,7 @@ def test_undo_restarts_the_grace_period(ledger):
 
 def test_grace_period_is_not_inherited_from_an_earlier_change(ledger):
     shards_after(ledger, SMALL_WINDOW, hour=0)
-    assert shards_after(ledger, replace(SETTINGS, window_start_rows=1), hour=25) == 25
+    assert shards_after(ledger, replace(SETTINGS, window_start_samples=1), hour=25) == 25
 
 
 def test_shard_of_an_open_training_job_is_kept(ledger):

@@ -27,7 +27,7 @@ from tests.support.cluster.state.cluster import (
     win_promotion,
 )
 
-PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
+PIPELINE = PipelineSettings(min_new_samples=320, evaluation_share=1.0)
 WEAK = (18, 2, 0)
 
 
@@ -150,7 +150,7 @@ def test_window_lists_newest_shards_in_chronological_order() -> None:
 
 def due_shards(ledger: Ledger, start: int) -> tuple[str, ...]:
     """Return the next job's shards for a given window start."""
-    settings = msgspec.structs.replace(PIPELINE, window_start_rows=start)
+    settings = msgspec.structs.replace(PIPELINE, window_start_samples=start)
     (due,) = controller.schedule_training(ledger.state, settings)
     assert isinstance(due, c.AddWork) and isinstance(due.payload, TrainingWork)
     return due.payload.shards

@@ -33,7 +33,7 @@ class FeedbackCluster:
         self.ledger, self.files = Ledger.bootstrap(state_format), dict[str, bytes]()
         self.state = self.ledger.state
         pipeline = PipelineSettings(
-            configs=(CONFIG, *configs), fit_first_rows=1_280, fit_most_rows=1_280, transfer=False
+            configs=(CONFIG, *configs), min_new_samples=1_280, max_new_samples=1_280, transfer=False
         )
         self.profile = Settings(profile="test", pipeline=pipeline)
         for config in configs:

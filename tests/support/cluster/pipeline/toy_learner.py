@@ -113,8 +113,8 @@ PIPELINE: Final = PipelineSettings(
     feedback_growth=False,
     selfplay_games_per_item=512,
     games_per_shard=512,
-    fit_first_rows=5_000,
-    fit_most_rows=20_000,
+    min_new_samples=5_000,
+    max_new_samples=20_000,
     evaluation_openings=40,
 )
 

@@ -29,7 +29,7 @@ class Cluster:
     def __init__(self, state_format=NEWEST, core_gflops=100, **settings):
         self.ledger, self.files = Ledger.bootstrap(state_format), 10
         self.state, self.do = self.ledger.state, self.ledger.do
-        self.settings = PipelineSettings(fit_first_rows=900, fit_most_rows=900, **settings)
+        self.settings = PipelineSettings(min_new_samples=900, max_new_samples=900, **settings)
         if state_format >= GPU_MODELS:
             self.join("n", core_gflops=core_gflops)
         self.promote(self.train()[""])

@@ -19,7 +19,7 @@ from tests.support.cluster.state.cluster import CLUSTER_ID, Ledger
 from tests.support.node.api.views import PROCESS, build_status_view, make_observation
 
 SETTINGS = Settings(
-    profile="test", pipeline=PipelineSettings(evaluation_share=1.0, fit_first_rows=100)
+    profile="test", pipeline=PipelineSettings(evaluation_share=1.0, min_new_samples=100)
 )
 """Settings with which the training and rating controllers plan work from little data."""
 NOW_MS = 10_000

@@ -1,4 +1,4 @@
-"""Input accepts both names of a renamed setting. Text shows the new name and JSON the old."""
+"""Each setting has one name. Stored files, variables and the state may have its former name."""
 
 import json
 import tempfile
@@ -11,17 +11,16 @@ from ringrift.settings.profile import load_settings, read_setting_origins
 from ringrift.settings.schema import SECTIONS, SettingsError
 from ringrift.settings.variables import list_variable_warnings, variable_name
 from ringrift.wire.actions import ShareSettings
-from ringrift.wire.setting_names import DISPLAY_NAMES
+from ringrift.wire.setting_names import RENAMED
 from tests.support.cli import ringrift
 from tests.support.node.process import NodeProcess
-from tools.docgen.settings import render_settings_page
 
 OLD, NEW = "pipeline.card_batch_size", "pipeline.gpu_batch_size"
 VALUES = {
     "pipeline.searches": ("hex8_2p=2", ("hex8_2p=2",)),
     "pipeline.fit_rows_share": ("0.5", 0.5),
 }
-each_alias = pytest.mark.parametrize(("old", "new"), DISPLAY_NAMES.items())
+each_alias = pytest.mark.parametrize(("old", "new"), RENAMED.items())
 
 
 def to_variable(name: str) -> str:
@@ -30,24 +29,23 @@ def to_variable(name: str) -> str:
 
 @each_alias
 def test_profile_and_environment_accept_setting_aliases(tmp_path, old, new):
-    path, (section, field) = tmp_path / "own.toml", old.split(".")
+    path, (section, field) = tmp_path / "own.toml", new.split(".")
     text, value = VALUES.get(old, ("7", 7))
-    assert new.split(".")[1] not in SECTIONS[section].__struct_fields__
+    assert old.split(".")[1] not in SECTIONS[section].__struct_fields__
     for name in (old, new):
         path.write_text(f'{name} = "{text}"')
         env = {to_variable(name): text}
         for settings in (load_settings(path, {}), load_settings("laptop", env)):
             assert getattr(getattr(settings, section), field) == value
-        assert list(read_setting_origins(path)) == [old]
+        assert list(read_setting_origins(path)) == [new]
         assert list_variable_warnings(env) == []
-        assert f"`{to_variable(name)}`" in render_settings_page()
 
 
 @each_alias
 def test_setting_and_alias_in_same_source_are_rejected(tmp_path, old, new):
     path = tmp_path / "own.toml"
     path.write_text(f"{old} = 7\n{new} = 7")
-    with pytest.raises(SettingsError, match="same setting"):
+    with pytest.raises(SettingsError, match="set twice"):
         load_settings(path, {})
     with pytest.raises(SettingsError, match="same setting"):
         load_settings("laptop", {to_variable(old): "7", to_variable(new): "7"})
@@ -58,23 +56,16 @@ def test_setting_can_be_overridden_through_its_alias(tmp_path, base, override):
     (tmp_path / "base.toml").write_text(f"{base} = 1")
     path = tmp_path / "own.toml"
     path.write_text(f'extends = "base.toml"\n{override} = 2')
-    assert load_settings(path, {}).pipeline.card_batch_size == 2
-    assert load_settings(path, {to_variable(base): "3"}).pipeline.card_batch_size == 3
+    assert load_settings(path, {}).pipeline.gpu_batch_size == 2
+    assert load_settings(path, {to_variable(base): "3"}).pipeline.gpu_batch_size == 3
 
 
-def test_misspelled_old_name_suggests_new_name(tmp_path):
-    path = tmp_path / "own.toml"
-    path.write_text("pipeline.fit_first_row = 7")
-    with pytest.raises(SettingsError, match="did you mean 'min_new_samples'"):
-        load_settings(path, {})
-
-
-def test_profile_show_keeps_old_names_only_in_json():
+def test_profile_show_has_only_current_names():
     text = ringrift("profile", "show", "cpu", "--origin").stdout
     values = json.loads(ringrift("profile", "show", "cpu", "--json").stdout)
-    for old, new in DISPLAY_NAMES.items():
+    for old, new in RENAMED.items():
         assert new in text and old not in text
-        assert old in values and new not in values
+        assert new in values and old not in values
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +88,7 @@ def run_config(node, *arguments) -> str:
 
 
 def get_stored_value(node) -> str:
-    return next(each.value for each in node.client.settings().settings if each.name == OLD)
+    return next(each.value for each in node.client.settings().settings if each.name == NEW)
 
 
 @pytest.mark.extended
@@ -117,7 +108,9 @@ def test_config_commands_and_api_accept_setting_aliases(node, tmp_path, name):
     for arguments in (("show",), ("history", name)):
         text, document = run_config(node, *arguments), run_config(node, *arguments, "--json")
         assert NEW in text and OLD not in text
-        assert OLD in document and NEW not in document
+        assert NEW in document and OLD not in document
+    audit = ringrift("audit", "--json", "--data", node.data).stdout
+    assert NEW in audit and OLD not in audit
     log = b"".join(segment.read_bytes() for segment in (node.data / "log").iterdir())
     assert OLD.encode() in log and NEW.encode() not in log
 
@@ -125,10 +118,10 @@ def test_config_commands_and_api_accept_setting_aliases(node, tmp_path, name):
 @pytest.mark.extended
 def test_setting_and_alias_in_same_request_are_rejected(node):
     before = get_stored_value(node)
-    with pytest.raises(RefusedError, match="same setting") as caught:
+    with pytest.raises(RefusedError, match="set twice") as caught:
         node.act(ShareSettings(values=((OLD, "8"), (NEW, "8"))))
     assert caught.value.status == 400
     for arguments in (("set", f"{OLD}=8", f"{NEW}=8"), ("unset", OLD, NEW)):
         result = ringrift("config", *arguments, "--data", node.data)
-        assert result.returncode == 2 and "same setting" in result.stderr
+        assert result.returncode == 2 and "set twice" in result.stderr
     assert get_stored_value(node) == before
