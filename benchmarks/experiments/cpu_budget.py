@@ -19,7 +19,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-import psutil
 import torch
 
 from benchmarks.arena import Arena, format_win_rate
@@ -29,6 +28,7 @@ from ringrift.builtin import get_model_path
 from ringrift.client import Client, ClientError, node_socket_path
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.ops.learn.cpu_time import read_job_cpu_s
 from ringrift.player.levels import get_level
 from ringrift.stats.scores import Histogram, confidence_interval
 from ringrift.train.games.player import baseline
@@ -61,16 +61,6 @@ class Progress(msgspec.Struct):
     def charge(self, kinds: list[str], cpu_s: float) -> None:
         for kind in kinds:
             self.cpu_s[kind] = self.cpu_s.get(kind, 0.0) + cpu_s / len(kinds)
-
-
-def read_job_cpu_s(node_pid: int) -> float:
-    """Return the CPU time of the node's descendants, including those that have exited."""
-    node = psutil.Process(node_pid)
-    total = sum(node.cpu_times()[2:4])
-    for process in node.children(recursive=True):
-        with suppress(psutil.NoSuchProcess):
-            total += sum(process.cpu_times()[:4])
-    return total
 
 
 def await_status(client: Client, node: subprocess.Popen[bytes]) -> StatusView:

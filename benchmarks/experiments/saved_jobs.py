@@ -165,20 +165,14 @@ class PlayedGames(NamedTuple):
     cpu_s: float
 
 
-def play_games(
-    model: Path, config: str, games: int, directory: Path, *, is_mature: bool = False
+def play_builtin_games(
+    config: str, games: int, directory: Path, *, is_mature: bool = False
 ) -> PlayedGames:
-    """Play a model's self-play games, or load them from `directory`."""
+    """Play the built-in model's self-play games, or load them from `directory`."""
     cluster = Cluster(directory, seed=0)
-    import_champion(cluster, model, config)
+    import_champion(cluster, builtin.get_model_path(config), config)
     settings = PipelineSettings(configs=(config,))
     play_selfplay(cluster, config, settings, games, is_mature)
     shards = [shard.facts for shard in cluster.state.shards.oldest_first(config)]
     files = [Weights(shard.sha256, str(cluster.blobs.path(shard.sha256))) for shard in shards]
     return PlayedGames(files, sum(shard.full_rows for shard in shards), cluster.cpu_s)
-
-
-def play_builtin_games(
-    config: str, games: int, directory: Path, *, is_mature: bool = False
-) -> PlayedGames:
-    return play_games(builtin.get_model_path(config), config, games, directory, is_mature=is_mature)

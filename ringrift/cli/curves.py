@@ -20,7 +20,7 @@ def curves(
     *runs: Annotated[
         Path, Parameter(help="Directories of runs, experiments or nodes. Default: the cluster.")
     ],
-    out: Annotated[Path, Parameter(help="Directory for TensorBoard's --logdir.")],
+    out: Annotated[Path, Parameter(help="Log directory for TensorBoard.")],
     follow: Annotated[bool, flag("Keep the curves current until Ctrl-C.")] = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,

@@ -39,12 +39,8 @@ SMALL_RUNS = {
     "experiments.calibrate_anchors": "--config hex8_2p --builtin --out OUT",
     "experiments.cpu_budget": "--cpu-seconds 10 --games 2 --out OUT",
     "experiments.curves": "--seeds 1",
-    "experiments.distillation": "--games 60 --teacher-games 20 --out OUT",
     "experiments.first_turn": "builtin --openings 2 --simulations 2",
     "experiments.heuristic": "--config hex8_2p --games 4",
-    "experiments.larger_network": (
-        "--games 60 --sizes 2x32 4x32 --reuse 0.5 --timed-games 2 0 --out OUT"
-    ),
     "experiments.promotion": "--challengers 10 --runs 1",
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
     "experiments.rating_agreement": "OUT builtin --config hex8_2p --selfplay-s 10 --games 4",
@@ -55,14 +51,6 @@ SMALL_RUNS = {
 SMALL_CONSTANTS = {
     "backup_cost": {"ARCHIVES": (100,), "DELAY_S": 0.001},
     "experiments.calibrate_anchors": {"GAMES": {"hex8": (2, 2, 2, 2)}},
-    "experiments.distillation": {"SAMPLES_PER_ROUND": 500},
-    "experiments.larger_network": {
-        "JOBS": 1,
-        "MATCH_GAMES": 2,
-        "MATCH_PARTS": 1,
-        "EQUAL_TIME_SIMULATIONS": (8, 16),
-        "TIMED_GAMES": 1,
-    },
     "experiments.value_loss": {"GAMES": 4},
 }
 NEED_SERVERS = {"compare_service", "serve_games", "time_limits"}

@@ -19,11 +19,13 @@ import msgspec
 import pytest
 
 from benchmarks.experiments.curves import CurveRun
-from ringrift import Config, WeightsInfo, initial_network, save_weights
+from ringrift import Config, WeightsInfo, initial_network, load_model, read_shard, save_weights
 from ringrift.base.caches import cache_directory
 from ringrift.cli.main import build_parser
 from ringrift.present.curve_csv import format_curve_csv
+from ringrift.train.data.game_export import write_arrays
 from ringrift.wire.actions import ActionRequest
+from ringrift.wire.files import ShardView
 from ringrift.wire.views.curves import build_curve
 from tests.support.manual import PAGES, ROOT, find_code_blocks, format_page_id
 
@@ -42,6 +44,9 @@ def collect_examples(*languages: str) -> list[object]:
 
 PYTHON_EXAMPLES = collect_examples("python", "py")
 (PLOT_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "matplotlib" in it.values[0])
+(TRAINING_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "torch.onnx" in it.values[0])
+(RUNTIME_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "onnxruntime" in it.values[0])
+SPECIAL_EXAMPLES = (PLOT_EXAMPLE, TRAINING_EXAMPLE, RUNTIME_EXAMPLE)
 
 
 def find_invocations(script: str) -> Iterator[list[str]]:
@@ -109,7 +114,7 @@ def home(node, monkeypatch) -> Iterator[Path]:
 
 @pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")  # A process pool forks.
-@pytest.mark.parametrize("code", [it for it in PYTHON_EXAMPLES if it is not PLOT_EXAMPLE])
+@pytest.mark.parametrize("code", [it for it in PYTHON_EXAMPLES if it not in SPECIAL_EXAMPLES])
 def test_python_example_runs(code, home, capsys):
     """A comment after a `print` call is its expected output."""
     script = home / "example.py"
@@ -118,6 +123,22 @@ def test_python_example_runs(code, home, capsys):
     output = capsys.readouterr().out.splitlines()
     for expected in re.findall(r"print\(.*\)  # (.*)", code):
         assert expected in output
+
+
+@pytest.mark.extended
+@pytest.mark.filterwarnings(
+    "ignore::FutureWarning", "ignore::DeprecationWarning"
+)  # The exporter's.
+def test_own_network_is_trained_exported_and_played(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    header, games = read_shard(ROOT / "tests/train/data/version-2-hex8_2p.shard")
+    shard = ShardView("", 0, header.config, "", 0, 0, None, "node", None, 0.0)
+    with Path("games.npz").open("wb") as file:
+        write_arrays(file, [(shard, header, it) for it in games], Config("hex8", 2), tmp_path)
+    exec(TRAINING_EXAMPLE.values[0], {})
+    model = load_model(Path("mine.onnx").rename("model.onnx"))
+    assert model.best_move(model.new_game(), simulations=4) in model.new_game().legal()
+    exec(RUNTIME_EXAMPLE.values[0], {})
 
 
 def test_plot_example_draws_the_exported_curve(tmp_path, monkeypatch):

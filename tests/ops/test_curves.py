@@ -70,6 +70,7 @@ def test_runs_with_the_same_name_stay_apart(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.compatibility
 def test_stopped_run_with_a_long_path_has_its_losses(tmp_path: Path) -> None:
     run = shutil.copytree(ROOT / "tests/released/learn", tmp_path / ("x" * 100) / "run")
     convert_legacy_run(RunDirectory(run))
