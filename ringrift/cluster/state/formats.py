@@ -217,6 +217,9 @@ SERVED_HISTORY = 19
 INITIAL_PARAMETERS = 19
 """A new cluster's first entry sets its state format and timing."""
 
+CONTINUED_MODELS = 19
+"""An import can record the games behind its model, whose training then continues."""
+
 NEWEST = 19
 """The newest format that this version supports."""
 
@@ -341,6 +344,7 @@ SINCE: dict[str, int] = {
     "ServedOutcome": SERVED_TESTS,
     "ChangeVoters.format": INITIAL_PARAMETERS,
     "ChangeVoters.timing": INITIAL_PARAMETERS,
+    "ImportNetwork.earlier_games": CONTINUED_MODELS,
     "SelfplayOptions.rule": DEEP_SELFPLAY,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""

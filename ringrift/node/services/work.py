@@ -8,6 +8,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from ringrift import __version__
+from ringrift.cluster.pipeline.training.recipe import build_recipe
+from ringrift.cluster.state.work import Item
 from ringrift.node.context import NodeContext
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.observed import Observation
@@ -28,6 +31,7 @@ from ringrift.node.worker.inference_server import InferenceServerLauncher
 from ringrift.node.worker.offline import OfflineSelfplay
 from ringrift.node.worker.worker import Worker, make_renewal_loop
 from ringrift.node.worker.workspace import Workspace, make_run_id_factory
+from ringrift.wire.job import Recipe
 from ringrift.wire.peer import MAX_REASON_CHARS, SoftState
 from ringrift.wire.reports import NodeReport
 
@@ -55,6 +59,9 @@ class WorkService(Service):
         if node.options.embedded and settings.kinds:
             fork_server.start_requested.set()  # A run's CPU budget begins with its first game.
 
+        def describe_recipe(item: Item) -> Recipe | None:
+            return build_recipe(node.state(), node.settings, item, __version__)
+
         def on_job_exit() -> None:
             fork_server.start_requested.set()
             self._checks.record_work()
@@ -70,6 +77,7 @@ class WorkService(Service):
                     node.identity.incarnation, partial(secrets.token_hex, 16)
                 ),
                 publish=transfers.publish,
+                describe_recipe=describe_recipe,
                 on_job_exit=on_job_exit,
                 devices=node.devices,
                 check_environment=environment.check_work,

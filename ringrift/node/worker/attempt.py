@@ -77,6 +77,7 @@ from ringrift.wire.job import (
     JobSpec,
     ModelLoaded,
     Progress,
+    Recipe,
     ShardWritten,
 )
 from ringrift.wire.redaction import REDACTOR
@@ -295,7 +296,8 @@ class Attempt:
                 return self._build_release(self.stop_reason)
             unavailable = () if self._download is None else self._download.failures
             self._verified_inputs = tuple(it for it in self._inputs if it not in unavailable)
-            job = await self._blocking(partial(self._build_job, payload, run_id))
+            recipe = self._workspace.describe_recipe(self.item)
+            job = await self._blocking(partial(self._build_job, payload, run_id, recipe))
             gpus = await self._blocking(partial(self.handler.count_useful_gpus, job))
         except (BlobError, JobError) as error:
             return self._build_failure(str(error))
@@ -376,7 +378,7 @@ class Attempt:
             batch = lost[start : start + EVICTION_BATCH_SIZE]
             await self._context.propose(ForgetShards(shards=batch))
 
-    def _build_job(self, payload: Payload, run_id: str) -> JobSpec:
+    def _build_job(self, payload: Payload, run_id: str, recipe: Recipe | None) -> JobSpec:
         devices = self._workspace.devices
         context = BuildContext(
             config=self.item.config,
@@ -389,6 +391,7 @@ class Attempt:
             window_bytes=self._window_bytes,
             features=self._context.replica.state.features,
             bfloat16=not devices.available or "bfloat16" not in devices.disabled_features,
+            recipe=recipe,
         )
         return self.handler.build_job(payload, context)
 

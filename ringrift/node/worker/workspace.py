@@ -45,7 +45,7 @@ from ringrift.train.data.shards import RecordError, read_metrics, read_shard
 from ringrift.train.data.value_check import find_value_contradiction
 from ringrift.wire import game_files
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
-from ringrift.wire.job import JobLine
+from ringrift.wire.job import JobLine, Recipe
 
 Fetch = Callable[[str], Awaitable[object]]
 """A function that fetches a blob by hash into the local store, or raises `BlobError`."""
@@ -186,6 +186,7 @@ class Workspace:
         run_id: Returns the 32 hex digits that identify and seed a run. See `make_run_id_factory`.
         publish: Makes a blob available to other nodes. It may wait indefinitely.
         on_job_line: Called with each line of job output before the worker handles it.
+        describe_recipe: Returns what an item's model records about its settings, if anything.
         on_job_exit: Called after a job process exits.
         devices: This machine's GPUs.
         check_environment: Returns the reason that no job can run on this node, or None.
@@ -200,6 +201,7 @@ class Workspace:
     run_id: Callable[[Item | None], str]
     publish: Callable[[str], Awaitable[None]] = publish_locally
     on_job_line: Callable[[Item, JobLine], object] = lambda _item, _line: None
+    describe_recipe: Callable[[Item], Recipe | None] = lambda _item: None
     on_job_exit: Callable[[], object] = lambda: None
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy

@@ -10,7 +10,7 @@ from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.shards import ShardFacts
 from ringrift.cluster.state.work import Outcome, Payload
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.wire.job import JobSpec, ShardWritten, Weights
+from ringrift.wire.job import JobSpec, Recipe, ShardWritten, Weights
 
 WorkT = TypeVar("WorkT", bound=Payload)
 JobT = TypeVar("JobT", bound=JobSpec)
@@ -49,6 +49,7 @@ class BuildContext:
         window_bytes: The limit on the samples that the job maps from the cache.
         features: The cluster's features.
         bfloat16: Whether the job may use bfloat16.
+        recipe: What a trained model records about its settings.
     """
 
     config: str
@@ -61,6 +62,7 @@ class BuildContext:
     window_bytes: int = DEFAULT_WINDOW_BYTES
     features: Features = field(default_factory=Features)
     bfloat16: bool = True
+    recipe: Recipe | None = None
 
     @property
     def cache_dir(self) -> Path:

@@ -96,6 +96,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             checkpoint=checkpoint,
             fine_tune=work.fine_tune is True,
             max_seconds=MAX_TRAINING_S,
+            recipe=context.recipe,
             lookahead_version=_choose_lookahead_version(work, context),
         )
 
