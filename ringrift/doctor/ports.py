@@ -8,10 +8,10 @@ from pathlib import Path
 import psutil
 
 from ringrift.base.limits import PSUTIL_ERRORS
+from ringrift.base.listen import LOOPBACK, is_local_address, list_listen_addresses
 from ringrift.client import Client, ClientError, NotRunningError, RefusedError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
-from ringrift.settings.listen import LOOPBACK, is_local_address, list_listen_addresses
 
 RECENT_RESTART_S = 300.0
 

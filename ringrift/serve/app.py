@@ -11,12 +11,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
-from ringrift.node.net.access import RequestError, RequestGuard, error_response
 from ringrift.serve.endpoints import Endpoint, Endpoints
 from ringrift.serve.messages import Limits
 from ringrift.serve.pool import UnavailableError
 from ringrift.serve.request_log import RequestLog
 from ringrift.serve.webgame.routes import list_webgame_routes
+from ringrift.wire.http.requests import RequestError, RequestGuard, error_response
 
 _CLIENT_CLOSED = 499  # never sent, because the connection is closed
 

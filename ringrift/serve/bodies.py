@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import trio
 from starlette.requests import Request
 
-from ringrift.node.net.access import BODY_TIMEOUT_S, RequestError
 from ringrift.serve.pool import UnavailableError
+from ringrift.wire.http.requests import BODY_TIMEOUT_S, RequestError
 
 
 class BodyBuffer:

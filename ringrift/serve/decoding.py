@@ -13,10 +13,10 @@ from msgspec import Raw, Struct
 
 from ringrift.base.bounded import KIB, MIB
 from ringrift.base.format import format_limit
-from ringrift.node.net.access import RequestError, decode_body
 from ringrift.serve.messages import MAX_BODY_BYTES, MoveRequest
 from ringrift.serve.webgame import messages as web
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, decode_body
 
 MAX_FIELD_BYTES = 64 * KIB
 _LARGE_FIELD_BYTES: Mapping[str, int] = {

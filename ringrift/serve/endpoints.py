@@ -7,14 +7,13 @@ import trio
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
-from ringrift.node.api.metrics import CONTENT_TYPE
-from ringrift.node.api.probes import build_probe_response
-from ringrift.node.net.access import json_response
 from ringrift.serve.bodies import BodyBuffer
 from ringrift.serve.messages import Limits, ModelStatus, ServerStatus
 from ringrift.serve.metrics import ServeMetrics
 from ringrift.serve.pool import MAX_WAIT_S, WorkerPool
 from ringrift.serve.tasks import EVALUATIONS, AnswerRequest, Operation, Reply
+from ringrift.wire.http.monitoring import CONTENT_TYPE, build_probe_response
+from ringrift.wire.http.requests import json_response
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 

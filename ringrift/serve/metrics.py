@@ -12,9 +12,9 @@ from prometheus_client import (
     generate_latest,
 )
 
-from ringrift.node.api.metric_catalog import MetricSpec
 from ringrift.serve.messages import ModelStatus
 from ringrift.serve.pool import WorkerPool
+from ringrift.wire.http.monitoring import MetricSpec
 
 NULL_MOVE_REASONS = (
     "unknown_config",

@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
-from ringrift.node.net.access import RequestError
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest, MoveResponse, MoveView
+from ringrift.wire.http.requests import RequestError
 
 if TYPE_CHECKING:
     from ringrift.player.model import Model

@@ -8,7 +8,7 @@ from functools import partial
 import structlog
 import trio
 
-from ringrift.node.net.server import ConnectionLimiter, serve
+from ringrift.base.listen import LOOPBACK
 from ringrift.registry.errors import ModelError, ModelReferenceError
 from ringrift.registry.registry import ResolvedModel
 from ringrift.serve.app import build_app
@@ -18,8 +18,8 @@ from ringrift.serve.messages import Limits
 from ringrift.serve.pool import WorkerPool
 from ringrift.serve.tasks import LoadModel
 from ringrift.serve.worker_process import open_worker_process
-from ringrift.settings.listen import LOOPBACK
 from ringrift.train.base.artifacts import ArtifactError, read_artifact
+from ringrift.wire.http.server import ConnectionLimiter, serve
 
 POLL_INTERVAL_S = 1.0
 KEEP_ALIVE_S = 75.0

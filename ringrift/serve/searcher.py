@@ -7,7 +7,6 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.net.access import RequestError
 from ringrift.player.model import Model, move_to_device, prepare_onnx
 from ringrift.player.options import Deadline
 from ringrift.serve.decoding import InvalidStateError, decode_move_request, decode_web_request
@@ -29,6 +28,7 @@ from ringrift.train.network.weights import WeightsError, decode_weights
 from ringrift.train.onnx.session import OnnxError, OnnxNetwork
 from ringrift.train.onnx.signature import is_onnx_name
 from ringrift.train.training.validation import validate_model
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import ErrorView
 
 _INTERNAL_ERROR = "Internal error; see the server's log."

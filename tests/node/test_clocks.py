@@ -6,11 +6,11 @@ import pytest
 import trio
 
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.link import FrameReader, encode_frame
 from ringrift.wire import certificates
 from ringrift.wire import peer as p
+from ringrift.wire.http.requests import RequestError
 from tests.support.node.net.peer_server import run_peer_server
 
 YEARS_MS = 2 * 365 * 86_400_000

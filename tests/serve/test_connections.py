@@ -8,12 +8,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from ringrift.node.net.server import ConnectionLimiter, bind, serve
+from ringrift.node.net.server import bind
 from ringrift.serve.app import build_app
 from ringrift.serve.endpoints import Endpoints
 from ringrift.serve.messages import Limits
 from ringrift.serve.pool import WorkerPool
 from ringrift.serve.tasks import Reply
+from ringrift.wire.http.server import ConnectionLimiter, serve
 
 LIMITS = Limits(2, 2, max_queue=80, time_limit_s=600)
 

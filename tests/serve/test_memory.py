@@ -7,7 +7,6 @@ import pytest
 
 from ringrift import Game, Model
 from ringrift.base.bounded import GIB, KIB, MIB
-from ringrift.node.net.access import RequestError
 from ringrift.player.memory import SearchMemory
 from ringrift.serve.decoding import decode_move_request, decode_web_request
 from ringrift.serve.memory import SERVER_BYTES, plan_memory
@@ -15,6 +14,7 @@ from ringrift.serve.messages import Limits, ModelIdentity
 from ringrift.serve.searcher import Searcher
 from ringrift.serve.tasks import LoadModel
 from ringrift.serve.webgame.messages import MoveRequest
+from ringrift.wire.http.requests import RequestError
 from tests.support.player import build_network, save_model
 from tests.support.webgame import WebGame
 

@@ -26,12 +26,12 @@ from ringrift.cli.serve import TOKEN_VARIABLE, check_host, read_token
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import PEND_NAMES, PHASE_NAMES
-from ringrift.node.net.access import RequestError
 from ringrift.player.options import Deadline
 from ringrift.serve.messages import MoveRequest
 from ringrift.serve.moves import compute_move
 from ringrift.serve.searcher import Searcher
 from ringrift.serve.tasks import AnswerRequest
+from ringrift.wire.http.requests import RequestError
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node

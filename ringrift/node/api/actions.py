@@ -36,7 +36,6 @@ from ringrift.node.api.references import (
     resolve_prefix,
 )
 from ringrift.node.api.setting_changes import build_setting_commands
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.pairing import DENY_TOPIC, LOOKUP_TOPIC
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
@@ -62,6 +61,7 @@ from ringrift.wire.actions import (
     TransferLeadership,
     TransferModel,
 )
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.pairing import REQUEST_LIFETIME_S
 from ringrift.wire.setting_names import rename_settings
 from ringrift.wire.setting_text import describe_changes

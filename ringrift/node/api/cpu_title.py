@@ -12,8 +12,8 @@ from ringrift.cluster.state.models import Model
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.titles import CHAMPION, CPU_CHAMPION
 from ringrift.node.api.references import resolve_config, resolve_model
-from ringrift.node.net.access import RequestError
 from ringrift.wire.actions import SetChampion
+from ringrift.wire.http.requests import RequestError
 
 
 def build_cpu_title_change(

@@ -16,18 +16,16 @@ from ringrift.node.api.work_views import build_work_detail, build_work_view, lis
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import QueueExplainer
-from ringrift.node.net.access import (
-    Access,
-    ApiRoute,
+from ringrift.node.net.access import Access, ApiRoute, describe_access
+from ringrift.node.net.queries import NodeQueries
+from ringrift.wire.certificates import Subject
+from ringrift.wire.details import AttemptView, NodeDetailView
+from ringrift.wire.http.requests import (
     RequestError,
-    describe_access,
     json_response,
     parse_int_parameter,
     parse_unsigned,
 )
-from ringrift.node.net.queries import NodeQueries
-from ringrift.wire.certificates import Subject
-from ringrift.wire.details import AttemptView, NodeDetailView
 from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report
 from ringrift.wire.views import StatusView
 

@@ -12,11 +12,12 @@ from urllib.parse import urlsplit
 from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ringrift.base.listen import is_local_address
 from ringrift.node.api.routes import build_app
-from ringrift.node.net.access import Access, ApiRoute, error_response, is_local_host, select_routes
+from ringrift.node.net.access import Access, ApiRoute, select_routes
 from ringrift.node.net.owner_only import HEALTH_PATH, PUBLIC_PATHS, OwnerOnly
-from ringrift.settings.listen import is_local_address
 from ringrift.settings.schema import HttpSettings
+from ringrift.wire.http.requests import error_response, is_local_host
 
 
 class ReadOnlyApp:

@@ -5,9 +5,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.base.clock import Clock
-from ringrift.node.net.access import Access, ApiRoute, RequestError, decode_body
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fleet import FleetReport
+from ringrift.wire.http.requests import RequestError, decode_body
 from ringrift.wire.reports import MAX_FLEET_SOURCES, MAX_REPORT_BYTES, AgedFleetReport, sanitize
 
 MAX_STORED_BYTES = MAX_REPORT_BYTES // 2

@@ -7,8 +7,8 @@ from ringrift.cluster.state import commands
 from ringrift.cluster.state.shards import Shard
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.references import resolve_config
-from ringrift.node.net.access import RequestError
 from ringrift.wire.actions import DropGames
+from ringrift.wire.http.requests import RequestError
 
 MAX_SUGGESTIONS = 10
 

@@ -9,9 +9,9 @@ import trio
 
 from ringrift.base.clock import Clock
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.net.access import RequestError, decode_body
 from ringrift.node.net.pairing import JoinTicket
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, decode_body
 from ringrift.wire.views import JoinRequestView
 
 LOOKUP_TIMEOUT_S = 2.0

@@ -6,8 +6,8 @@ import trio
 from starlette.datastructures import QueryParams
 from starlette.responses import Response
 
-from ringrift.node.net.access import parse_int_parameter
 from ringrift.node.runtime.json_parts import encode_in_parts
+from ringrift.wire.http.requests import parse_int_parameter
 
 MAX_PAGE_ITEMS = 100_000
 """The largest `limit`, which exceeds the size of every table."""

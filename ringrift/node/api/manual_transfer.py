@@ -14,9 +14,9 @@ from ringrift.cluster.state.commands import AddWork
 from ringrift.cluster.state.models import Model
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.api.references import resolve_config, resolve_prefix
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
+from ringrift.wire.http.requests import RequestError
 
 
 def build_manual_transfer(

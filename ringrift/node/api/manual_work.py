@@ -22,13 +22,13 @@ from ringrift.node.api.references import (
     resolve_member,
     resolve_model,
 )
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,
     AddTraining,
 )
+from ringrift.wire.http.requests import RequestError
 
 WorkRequest = AddSelfplay | AddTraining | AddEvaluation
 

@@ -4,16 +4,7 @@ Label values come from fixed sets, game configurations, current node IDs and GPU
 IDs, model hashes and free text are never labels.
 """
 
-from dataclasses import dataclass
-
-
-@dataclass(frozen=True, slots=True)
-class MetricSpec:
-    """The definition of a metric. A counter is exported with the suffix `_total`."""
-
-    description: str
-    labels: tuple[str, ...] = ()
-    is_counter: bool = False
+from ringrift.wire.http.monitoring import MetricSpec
 
 
 def _gauge(description: str, *labels: str) -> MetricSpec:

@@ -13,6 +13,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.node.api.metric_catalog import METRICS
+from ringrift.wire.http.monitoring import CONTENT_TYPE
 from ringrift.wire.job import GAMES_UNIT, SAMPLES_UNIT
 from ringrift.wire.views import (
     ModelsView,
@@ -23,7 +24,6 @@ from ringrift.wire.views import (
     StatusView,
 )
 
-CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 LOSS_HEADS = ("policy", "value")
 """The exported losses. Jobs may report any name, so a fixed list bounds the label values."""
 ALWAYS_LISTED = (

@@ -11,7 +11,7 @@ from starlette.responses import Response
 from ringrift.cluster.pipeline.models.ratings import add_age
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.listing import build_list_response, parse_flag, parse_limit
-from ringrift.node.net.access import RequestError, parse_int_parameter
+from ringrift.wire.http.requests import RequestError, parse_int_parameter
 from ringrift.wire.views import ModelQuery, ModelsView, ModelView
 
 _HASH_PREFIX = re.compile("[0-9a-f]{1,64}")

@@ -11,7 +11,9 @@ from starlette.routing import Router
 from starlette.types import ASGIApp
 
 from ringrift.node.api.cache import ViewCache
-from ringrift.node.net.access import Access, ApiRoute, RequestGuard, json_response, select_routes
+from ringrift.node.net.access import Access, ApiRoute, select_routes
+from ringrift.wire.http.monitoring import build_probe_response
+from ringrift.wire.http.requests import RequestGuard
 
 
 def build_probe_routes(views: ViewCache) -> list[ApiRoute]:
@@ -43,9 +45,3 @@ def build_probe_app(routes: Sequence[ApiRoute]) -> ASGIApp:
     """Return an app that serves only the probes among `routes`, under any host name."""
     probes = Router(select_routes(routes, Access.PROBE), redirect_slashes=False)
     return RequestGuard(probes, 0, local=False)
-
-
-def build_probe_response(probe: str, reason: str) -> Response:
-    """Respond with 200 if `reason` is the name of the probe, and with 503 otherwise."""
-    passed = reason == probe
-    return json_response({probe: passed, "reason": reason}, 200 if passed else 503)

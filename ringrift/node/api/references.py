@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from ringrift import builtin
 from ringrift.cluster.state.models import ConfigRow
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import RequestError
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import ModelFile, inspect_model_file
+from ringrift.wire.http.requests import RequestError
 
 
 def resolve_config(state: ClusterState, config: str) -> ConfigRow:

@@ -23,11 +23,14 @@ from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.listing import parse_flag
 from ringrift.node.api.metrics import serve_metrics
 from ringrift.node.api.model_listing import build_models_response, parse_model_query
-from ringrift.node.net.access import (
-    FILES_PREFIX,
-    LOGS_PATH,
-    Access,
-    ApiRoute,
+from ringrift.node.net.access import FILES_PREFIX, LOGS_PATH, Access, ApiRoute
+from ringrift.node.net.owner_only import is_stranger
+from ringrift.node.runtime.reporting import EventBus
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.certificates import Subject
+from ringrift.wire.decoding import json_decoder
+from ringrift.wire.files import WRONG_LISTENER
+from ringrift.wire.http.requests import (
     RequestError,
     RequestGuard,
     decode_body,
@@ -35,12 +38,6 @@ from ringrift.node.net.access import (
     json_response,
     parse_int_parameter,
 )
-from ringrift.node.net.owner_only import is_stranger
-from ringrift.node.runtime.reporting import EventBus
-from ringrift.wire.actions import ActionReply, ActionRequest
-from ringrift.wire.certificates import Subject
-from ringrift.wire.decoding import json_decoder
-from ringrift.wire.files import WRONG_LISTENER
 from ringrift.wire.setting_names import rename_settings
 from ringrift.wire.views import (
     AuditLineView,

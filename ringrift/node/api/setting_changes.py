@@ -14,10 +14,10 @@ from ringrift.cluster.pipeline.shared import (
 )
 from ringrift.cluster.state import commands
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import RequestError
 from ringrift.settings.conflicts import find_conflicts
 from ringrift.settings.profile import expand_configs
 from ringrift.settings.schema import Settings, SettingsError, validate_settings
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.setting_names import get_current_name, get_state_key
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 

@@ -7,7 +7,8 @@ from starlette.responses import Response
 
 from ringrift.base.clock import Clock
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import Access, ApiRoute, json_response
+from ringrift.node.net.access import Access, ApiRoute
+from ringrift.wire.http.requests import json_response
 from ringrift.wire.token_views import TOKEN_ID_LENGTH, TokensView, TokenView
 
 

@@ -17,9 +17,9 @@ import trio
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.net.access import RequestError, decode_body
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, decode_body
 
 KEEP_TOPIC = "keep"
 CATCH_UP_TIMEOUT_S = 1.0

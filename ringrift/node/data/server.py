@@ -24,15 +24,9 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.data.blobs import BlobStore, BlobWriter, ContentMismatchError, is_sha256
-from ringrift.node.net.access import (
-    Access,
-    ApiRoute,
-    RequestError,
-    error_response,
-    json_response,
-    parse_unsigned,
-)
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.settings.disk_space import get_free_disk_bytes
+from ringrift.wire.http.requests import RequestError, error_response, json_response, parse_unsigned
 
 MAX_DOWNLOADS = 8
 """The limit on concurrent downloads. Further requests receive 503 with `Retry-After`."""

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from ringrift.base.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.base.limits import raise_open_file_limit
+from ringrift.base.listen import is_local_address, list_listen_addresses
 from ringrift.base.lock import DirectoryLock
 from ringrift.cluster.circuits import CircuitBreakers
 from ringrift.cluster.state.formats import FormatError
@@ -53,7 +54,6 @@ from ringrift.settings.directory import (
     save_profile_name,
     start_next_boot,
 )
-from ringrift.settings.listen import is_local_address, list_listen_addresses
 from ringrift.settings.schema import Settings, SettingsError
 from ringrift.wire.certificates import CertificateError, is_node_certificate
 from ringrift.wire.join import TOKEN_VARIABLE

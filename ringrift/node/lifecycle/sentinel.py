@@ -28,10 +28,10 @@ from starlette.routing import Route
 from ringrift.base.caches import CacheError, build_cache_environment
 from ringrift.base.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.base.limits import raise_open_file_limit
+from ringrift.base.listen import LOOPBACK
 from ringrift.base.privacy import private_by_default
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
-from ringrift.node.api.probes import build_probe_response
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
 from ringrift.node.lifecycle import notify
@@ -45,20 +45,21 @@ from ringrift.node.lifecycle.restarts import (
     RestartTracker,
     Stop,
 )
-from ringrift.node.net.access import json_response
 from ringrift.node.net.owner_only import OwnerOnly, is_stranger
-from ringrift.node.net.server import bind_when_available, serve
+from ringrift.node.net.server import bind_when_available
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
 from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.settings.directory import NodePaths, PathError, make_directory
-from ringrift.settings.listen import LOOPBACK
 from ringrift.settings.profile import absolute_profile, load_settings
 from ringrift.settings.schema import SettingsError
 from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.monitoring import build_probe_response
+from ringrift.wire.http.requests import json_response
+from ringrift.wire.http.server import serve
 from ringrift.wire.views import NodeView, SentinelView, StatusView
 
 MAX_RESPONSE_BYTES = 16 << 20

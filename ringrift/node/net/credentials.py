@@ -28,7 +28,7 @@ from ringrift.base.writing import create_directory, write_private_file
 from ringrift.cluster.state.members import NODE_ROLES, Role
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net.access import REISSUE_PATH, RENEW_PATH, RequestError, check_membership
+from ringrift.node.net.access import REISSUE_PATH, RENEW_PATH, check_membership
 from ringrift.node.net.mesh import Address
 from ringrift.node.net.racing import race_addresses
 from ringrift.node.net.tls import TlsContexts
@@ -36,6 +36,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import Place, ReissueRequest, RenewReply, RenewRequest
 from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import Proxy

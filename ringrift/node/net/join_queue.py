@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.joining import JoinRateLimiter
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import JoinReply, JoinRequest
 from ringrift.wire.pairing import MAX_PENDING_REQUESTS, REQUEST_LIFETIME_S
 

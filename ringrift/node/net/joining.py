@@ -19,21 +19,12 @@ from ringrift.cluster.state.commands import AdmitMember, Command, ExpireToken
 from ringrift.cluster.state.members import NODE_ROLES, Member
 from ringrift.cluster.state.results import Done, Refused
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import (
-    JOIN_PATH,
-    RENEW_PATH,
-    Access,
-    ApiRoute,
-    RequestError,
-    RequestGuard,
-    check_membership,
-    decode_body,
-    json_response,
-)
+from ringrift.node.net.access import JOIN_PATH, RENEW_PATH, Access, ApiRoute, check_membership
 from ringrift.node.net.credentials import CertificateIssuer, read_csr_key
 from ringrift.node.raft.replica import CommitResult, ReplicaError
 from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, RequestGuard, decode_body, json_response
 from ringrift.wire.join import (
     MAX_JOIN_BYTES,
     JoinReply,

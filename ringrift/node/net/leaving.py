@@ -18,8 +18,9 @@ from ringrift.base.quorum import count_quorum
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.raft.replica import CommitResult, ReplicaError
+from ringrift.wire.http.requests import RequestError, json_response
 from ringrift.wire.impact import describe_files_at_risk
 from ringrift.wire.join import FILES_AT_RISK, LEAVE_PATH, LeaveReply
 from ringrift.wire.views import FilesAtRiskView

@@ -5,7 +5,7 @@ from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.node.net import local_peer
-from ringrift.node.net.access import error_response
+from ringrift.wire.http.requests import error_response
 
 PUBLIC_PATHS = ("/live", "/metrics", "/ready")
 HEALTH_PATH = "/health"

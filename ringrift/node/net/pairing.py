@@ -14,20 +14,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.node.membership.addresses import parse_nearby_address
-from ringrift.node.net.access import (
-    Access,
-    ApiRoute,
-    RequestError,
-    RequestGuard,
-    decode_body,
-    json_response,
-)
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.net.credentials import read_csr_key
 from ringrift.node.net.join_queue import JoinQueue, PendingJoin
 from ringrift.node.net.joining import JoinHandler
 from ringrift.wire import certificates
 from ringrift.wire import pairing as p
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, RequestGuard, decode_body, json_response
 from ringrift.wire.job import Sha256
 from ringrift.wire.join import MAX_JOIN_BYTES, JoinRequest, MemberName, Role, hash_secret
 from ringrift.wire.views import JoinRequestView

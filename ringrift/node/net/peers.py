@@ -26,7 +26,7 @@ from ringrift.node.membership.addresses import (
     list_local_addresses,
 )
 from ringrift.node.membership.driver import GossipDriver
-from ringrift.node.net.access import RequestError, check_membership
+from ringrift.node.net.access import check_membership
 from ringrift.node.net.credentials import Credentials
 from ringrift.node.net.dialback import DialBacks
 from ringrift.node.net.joining import voter_addresses
@@ -46,6 +46,7 @@ from ringrift.settings.schema import PeersSettings
 from ringrift.wire import peer as p
 from ringrift.wire.address import parse_address
 from ringrift.wire.certificates import Subject, encode_certificates
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import MAX_TOKEN_ADDRESSES, Place, Token, write_token
 from ringrift.wire.peer import GossipMessage, Hello
 from ringrift.wire.proxy import Proxy, parse_proxy

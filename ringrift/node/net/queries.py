@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from ringrift.base.clock import Clock, SystemClock
 from ringrift.cluster.state.members import MAX_RELAYS
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.link import Link
 from ringrift.node.net.pending import PendingRequests
 from ringrift.node.net.query_channel import QueryChannel
 from ringrift.wire import peer as p
+from ringrift.wire.http.requests import RequestError
 
 MAX_BODY_BYTES = p.MAX_QUERY_BODY_BYTES
 """The size limit for a query and for its response."""

@@ -14,22 +14,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.cluster.state.members import Member
-from ringrift.node.net.access import (
-    REISSUE_PATH,
-    Access,
-    ApiRoute,
-    RequestError,
-    RequestGuard,
-    check_membership,
-    decode_body,
-    json_response,
-)
+from ringrift.node.net.access import REISSUE_PATH, Access, ApiRoute, check_membership
 from ringrift.node.net.credentials import TOKEN_REQUIRED, read_csr_key
 from ringrift.node.net.joining import JoinHandler, voter_addresses
 from ringrift.node.raft.replica import ReplicaError
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, RequestGuard, decode_body, json_response
 from ringrift.wire.join import MAX_JOIN_BYTES, ReissueRequest, RenewReply, hash_secret
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")

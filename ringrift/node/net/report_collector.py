@@ -16,10 +16,10 @@ import trio
 
 from ringrift.base.clock import Clock
 from ringrift.node.health.reports import ClaimKey, ReceivedReport
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire import reports as r
+from ringrift.wire.http.requests import RequestError
 
 
 @dataclass(frozen=True, slots=True)

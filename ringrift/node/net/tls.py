@@ -21,8 +21,8 @@ from starlette.types import ASGIApp
 from ringrift.base.clock import Clock
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address
-from ringrift.node.net.server import SafeTCPServer, build_server_config
 from ringrift.wire.certificates import ALPN_PEER, Subject, parse_peer_expiry, parse_peer_subject
+from ringrift.wire.http.server import SafeTCPServer, build_server_config
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import open_stream

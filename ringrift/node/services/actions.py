@@ -12,12 +12,12 @@ from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import build_tokens_route
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.peers import Peers
 from ringrift.node.service import Service
 from ringrift.node.services.environment import EnvironmentMonitor
 from ringrift.node.services.replication import ReplicationService
 from ringrift.train.base import header
+from ringrift.wire.http.requests import RequestError
 
 
 class ActionService(Service):

@@ -17,12 +17,12 @@ from ringrift.node.context import NodeContext
 from ringrift.node.health.alerts.ledger import MAX_ALERTS, Alert
 from ringrift.node.health.alerts.message import encode_notification
 from ringrift.node.health.alerts.notifier import MAX_FAILURES, AlertNotifier, Candidacy
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.views import StatusView

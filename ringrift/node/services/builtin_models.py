@@ -13,10 +13,10 @@ from ringrift.cluster.pipeline.shared import effective_section
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.context import NodeContext
-from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.actions import SetChampion
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import ModelsView
 
 POLL_INTERVAL_S: Final = 1.0

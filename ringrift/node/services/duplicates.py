@@ -21,13 +21,14 @@ from ringrift.base.disk import RealDisk, write_atomically
 from ringrift.cluster.state.members import Boot
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.context import NodeContext
-from ringrift.node.net.access import Access, ApiRoute, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.net.credentials import RenewalError, send_peer_request
 from ringrift.node.net.peers import Peers
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.settings.directory import NodePaths, PathError, read_identity
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import json_response
 from ringrift.wire.problems.kinds import DATA_COPIED, DUPLICATE_NODE
 from ringrift.wire.problems.model import ProblemKind
 

@@ -11,13 +11,13 @@ from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.lifecycle.restarts import EXIT_RESTART
-from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.settings.profile import absolute_profile
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.problems import kinds
 
 POLL_INTERVAL_S = 1.0

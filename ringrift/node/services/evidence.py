@@ -12,13 +12,13 @@ from ringrift.cluster.state.commands import EndorsePromotion
 from ringrift.cluster.state.results import Done
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError, BlobWriter
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.endorsements import sign_endorsement
 from ringrift.node.net.peers import Peers
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.certificates import root_fingerprint
+from ringrift.wire.http.requests import RequestError
 
 MIN_ENDORSE_INTERVAL_S: Final = 0.5
 """Limits the scans on a busy cluster, and is short enough for an export to wait for."""

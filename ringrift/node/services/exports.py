@@ -19,12 +19,13 @@ from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import is_sha256
 from ringrift.node.data.server import BlobServer, parse_blob_hash
 from ringrift.node.data.transfer import locate_blob
-from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.services.replication import ReplicationService
 from ringrift.node.services.transfers import Transfers
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
+from ringrift.wire.http.requests import RequestError, json_response
 
 UPLOAD_TOPIC = "files.upload"
 UPLOADED = b"uploaded"

@@ -20,12 +20,13 @@ from ringrift.base.bounded import open_bounded, read_bounded
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
-from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.service import Service
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.game_files import MAX_GAMES_PER_CONFIG, GameFileError
 from ringrift.wire.games import GameSummaryView, GamesView
+from ringrift.wire.http.requests import RequestError, json_response
 from ringrift.wire.views import NodeView
 
 LIST_TOPIC = "games.list"

@@ -6,6 +6,7 @@ from functools import partial
 
 from starlette.types import ASGIApp
 
+from ringrift.base.listen import list_listen_addresses
 from ringrift.node.api.exposure import ReadOnlyApp
 from ringrift.node.api.probes import build_probe_app
 from ringrift.node.api.routes import build_app
@@ -14,7 +15,6 @@ from ringrift.node.net.access import Access, ApiRoute, select_routes
 from ringrift.node.net.server import Bind, bind_unix, bind_when_available, build_server_loop
 from ringrift.node.runtime.loops import Body, Loop, LoopReporter
 from ringrift.node.service import Service
-from ringrift.settings.listen import list_listen_addresses
 from ringrift.settings.location.paths import MAX_SOCKET_PATH
 
 

@@ -13,14 +13,7 @@ from starlette.responses import Response
 from ringrift.base.format import format_duration
 from ringrift.node.api.references import resolve_member
 from ringrift.node.context import NodeContext
-from ringrift.node.net.access import (
-    Access,
-    ApiRoute,
-    RequestError,
-    decode_body,
-    json_response,
-    parse_int_parameter,
-)
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_reader import START, Position, format_cursor, parse_cursor, read_log
 from ringrift.node.runtime.log_records import MAX_SOURCE_CHARS, clip_line
@@ -29,6 +22,12 @@ from ringrift.node.service import Service
 from ringrift.node.worker.workspace import OFFLINE_ITEM, list_claim_directories
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.events import event_level
+from ringrift.wire.http.requests import (
+    RequestError,
+    decode_body,
+    json_response,
+    parse_int_parameter,
+)
 from ringrift.wire.logs import (
     DEFAULT_LOG_LINES,
     LOG_LEVELS,

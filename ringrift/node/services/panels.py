@@ -18,13 +18,13 @@ from ringrift.cluster.state.work import Item, Outcome
 from ringrift.node.context import NodeContext
 from ringrift.node.hashgraph.driver import ConsensusSession
 from ringrift.node.hashgraph.participant import EMPTY_RESPONSE
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.peers import Peers
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.events import GossipAncestryInvalid
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES, InvalidEventError
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.panel_reports import decode_reports, encode_report
 from ringrift.wire.panels import TaskResult
 

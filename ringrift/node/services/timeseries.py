@@ -18,10 +18,11 @@ from starlette.responses import Response
 
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
-from ringrift.node.net.access import Access, ApiRoute, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.events import WorkCompleted, WorkFailed
+from ringrift.wire.http.requests import json_response
 from ringrift.wire.views import DayView, StatusView
 
 

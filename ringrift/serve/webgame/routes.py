@@ -7,12 +7,12 @@ well-formed move request always gets status 200, if necessary with a null move.
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ringrift.node.net.access import RequestError, decode_body, json_response
 from ringrift.player.levels import LEVELS
 from ringrift.serve.endpoints import Endpoint, Endpoints
 from ringrift.serve.pool import UnavailableError
 from ringrift.serve.webgame.messages import ChoiceReply, ChoiceRequest, MoveReply
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, decode_body, json_response
 
 CHOICES = (
     "line_order",

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
-from ringrift.settings.listen import is_listen_address
+from ringrift.base.listen import is_listen_address
 from ringrift.settings.schema.factors import parse_factor
 from ringrift.settings.schema.sections import (
     AlertsSettings,

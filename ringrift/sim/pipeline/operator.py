@@ -14,7 +14,6 @@ from ringrift.cluster.pipeline.training.retirement import MAX_KEPT_MODELS
 from ringrift.cluster.state.commands import Command, CommandError
 from ringrift.cluster.state.work import SelfplayWork
 from ringrift.node.api.actions import ActionHandler
-from ringrift.node.net.access import RequestError
 from ringrift.node.raft.replica import CommitResult
 from ringrift.sim.pipeline.cluster import Cluster, Node
 from ringrift.sim.pipeline.fleet import Fleet
@@ -24,6 +23,7 @@ from ringrift.sim.pipeline.plan import CONFIG
 from ringrift.sim.pipeline.worker import Worker
 from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire import actions as a
+from ringrift.wire.http.requests import RequestError
 
 NAME: Final = "alice"
 SECOND_CONFIG: Final = "hex8_3p"

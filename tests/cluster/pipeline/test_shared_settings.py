@@ -8,8 +8,8 @@ from ringrift.cluster.pipeline.shared import effective_section
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Done
 from ringrift.node.api.setting_changes import build_setting_commands
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings, PromotionSettings, Settings
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.cluster import Ledger, join_command
 
 FIRST = Settings(profile="first", pipeline=PipelineSettings(configs=("hex8_2p", "hex8_3p")))

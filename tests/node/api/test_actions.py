@@ -15,7 +15,6 @@ from ringrift.cluster.state.formats import MIN_WORKING_FORMAT
 from ringrift.cluster.state.models import Imported
 from ringrift.cluster.state.work import EvaluationWork, SelfplayWork, TrainingWork
 from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
-from ringrift.node.net.access import RequestError
 from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.settings.schema import Settings
 from ringrift.wire.actions import (
@@ -45,6 +44,7 @@ from ringrift.wire.actions import (
     TransferModel,
 )
 from ringrift.wire.decoding import convert
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.raft import Entry
 from tests.support.cluster.state.cluster import (
     SELFPLAY_DONE,

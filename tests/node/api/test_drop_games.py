@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from ringrift.cluster.pipeline.training.training_jobs import count_new_samples, plan_training_job
 from ringrift.cluster.state import commands as c
-from ringrift.node.net.access import RequestError
 from ringrift.wire.actions import DropGames
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.cluster import CONFIG, Ledger, sha, shard, training
 from tests.support.node.api.operator_actions import PROFILE, perform
 

@@ -12,13 +12,15 @@ import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.listen import list_listen_addresses
 from ringrift.node.api.exposure import ReadOnlyApp, is_allowed_host
-from ringrift.node.net import local_peer, server
+from ringrift.node.net import local_peer
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.net.owner_only import is_stranger
-from ringrift.settings.listen import list_listen_addresses
+from ringrift.node.net.server import bind
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import HttpSettings, SettingsError
+from ringrift.wire.http import server
 from tests.support.node.api.exposure import EXPOSED_PATHS
 from tests.support.node.process import NodeProcess
 from tools.docgen.http_api import read_routes
@@ -50,9 +52,9 @@ ROUTES = [
 @asynccontextmanager
 async def serve_both_addresses(routes: list[ApiRoute]) -> AsyncIterator[int]:
     app = ReadOnlyApp(routes, HttpSettings(allowed_hosts=("GPU-1.example.com",)))
-    with server.bind("127.0.0.1", 0) as local, trio.fail_after(60):
+    with bind("127.0.0.1", 0) as local, trio.fail_after(60):
         port = local.getsockname()[1]
-        with server.bind(EXPOSED, port) as exposed:
+        with bind(EXPOSED, port) as exposed:
             async with trio.open_nursery() as nursery:
                 for listener in (local, exposed):
                     await nursery.start(server.serve, app, listener, 3_600.0)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringrift.node.api.references import resolve_member
-from ringrift.node.net.access import RequestError
+from ringrift.wire.http.requests import RequestError
 
 
 def test_name_with_id_suffix_selects_one_of_two_renamed_members() -> None:

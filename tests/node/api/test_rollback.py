@@ -12,8 +12,8 @@ from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.snapshot import Loader
 from ringrift.cluster.state.state import ClusterState
-from ringrift.node.net.access import RequestError
 from ringrift.wire.actions import SetChampion
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
     CONFIG,

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from ringrift.cluster.pipeline.shared import effective_settings, share_leader_profile
 from ringrift.cluster.state import commands as c
 from ringrift.node.api.settings import build_settings_view
-from ringrift.node.net.access import RequestError
 from ringrift.settings.conflicts import find_conflicts
 from ringrift.wire.actions import ShareSettings
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.cluster.state.cluster import Ledger, join_command
 from tests.support.node.api.operator_actions import PROFILE, perform

@@ -7,8 +7,9 @@ from ringrift.cluster.pipeline.cluster.departures import MemberExpiry
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Done, Refused
 from ringrift.node.api.tokens import build_tokens_view
-from ringrift.node.net.access import RequestError, authorize_proposal
+from ringrift.node.net.access import authorize_proposal
 from ringrift.wire.actions import CreateToken, RevokeToken
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.cluster import Ledger, join_command, sha
 from tests.support.node.api.operator_actions import TOKEN, perform
 

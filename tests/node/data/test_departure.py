@@ -15,8 +15,8 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.keeper import Keeper, KeeperClient
 from ringrift.node.data.replication import Replication
-from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
+from ringrift.wire.http.requests import RequestError
 from tests.support.blocking import run_inline
 from tests.support.cluster.state.cluster import sha
 from tests.support.node.data.replication import Fleet

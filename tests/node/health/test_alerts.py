@@ -15,10 +15,10 @@ from ringrift.node.health.alerts import notifier
 from ringrift.node.health.alerts.ledger import MAX_ALERTS, Alert
 from ringrift.node.health.alerts.notifier import AlertNotifier, Candidacy
 from ringrift.node.health.stalled import build_stall
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
 from ringrift.node.services.alerts import LEDGER_FILE, AlertDriver
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.problems.kinds import CLOCK_SKEW, NO_GAMES, SINGLE_SIGNER
 from ringrift.wire.views import FixStep, ProblemView
 from tests.support.blocking import run_inline

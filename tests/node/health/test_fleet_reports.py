@@ -8,7 +8,6 @@ from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.net.access import RequestError
 from ringrift.wire import reports as r
 from ringrift.wire.fleet import (
     MAX_INSTANCES,
@@ -18,6 +17,7 @@ from ringrift.wire.fleet import (
     WatchProblem,
     WatchReport,
 )
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import CostView
 from tests.support.node.health.monitor import Monitor
 

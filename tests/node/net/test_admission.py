@@ -15,13 +15,13 @@ from ringrift.cluster.state.results import Refused
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import joining
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer, create_cluster_credentials
 from ringrift.node.net.join_queue import JoinQueue, PendingJoin
 from ringrift.node.net.pairing import PairingHandler, build_pairing_routes
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.raft.replica import ReplicaError
 from ringrift.wire import certificates, pairing
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import MAX_JOIN_BYTES, JoinRequest, Place, ReissueRequest, hash_secret
 from tests.support.cluster.state.admission import make_closed_cluster
 from tests.support.cluster.state.cluster import make_boot, sha

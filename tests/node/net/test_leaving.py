@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cluster.state import commands as c
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.leaving import LeaveContext, plan_leave
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import FilesAtRiskView
 from tests.support.node.health.monitor import Monitor
 

@@ -16,7 +16,6 @@ from ringrift.cluster.state import commands as c
 from ringrift.node.api.join_requests import list_join_requests
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.join_queue import MAX_REQUESTS_PER_ADDRESS
 from ringrift.node.net.joining import MAX_JOINS_PER_MINUTE
 from ringrift.node.net.pairing import PairingHandler, build_pairing_routes
@@ -24,6 +23,7 @@ from ringrift.ops import cluster_setup, pairing
 from ringrift.wire import certificates
 from ringrift.wire import pairing as p
 from ringrift.wire.actions import ApproveJoin, DenyJoin
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import JoinRequest, Place, Token, hash_secret, write_token
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import JoinRequestView

@@ -225,7 +225,7 @@ async def test_incomplete_body_times_out(
     log: LogCapture,
     bounds: ConstantPatcher,
 ) -> None:
-    bounds("ringrift.node.net.access", BODY_TIMEOUT_S=0.3)
+    bounds("ringrift.wire.http.requests", BODY_TIMEOUT_S=0.3)
     async with run_unchanged_server(tmp_path, capsys) as node:
         for caller, path in ((None, "/join"), (node.members["op"], "/actions")):
             stream = await node.stream(caller, pki.ALPN_HTTP)

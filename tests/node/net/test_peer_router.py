@@ -11,7 +11,6 @@ from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.cluster.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.cluster.state import commands as c
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address, ConnectionPolicy
@@ -23,6 +22,7 @@ from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.sim.disk import MemoryDisk
 from ringrift.wire import peer as p
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
 from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock

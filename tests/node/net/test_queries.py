@@ -8,11 +8,11 @@ import trio
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net import queries as q
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.net.query_channel import WINDOW_BYTES
 from ringrift.wire import peer as p
+from ringrift.wire.http.requests import RequestError
 from tests.support.node.virtual_clock import VirtualClock
 
 RELAYS = {"nat-1": ("a", "b"), "nat-2": ("c", "d")}

@@ -17,10 +17,10 @@ from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.state import ClusterState
 from ringrift.node.health.quorum import diagnose_consensus
 from ringrift.node.net import credentials as own
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.reissue import ReissueHandler
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.join import Place, ReissueRequest, Token, write_token
 from tests.support.cli import ringrift
 from tests.support.node.health.observations import cluster, observed

@@ -12,9 +12,9 @@ from trio.testing import MockClock
 
 from ringrift.node.health.reports import build_job_reports
 from ringrift.node.net import report_collector as rc
-from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire import reports as r
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import CircuitView, ProgressView
 from tests.support.node.virtual_clock import VirtualClock
 

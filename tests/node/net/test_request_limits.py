@@ -10,8 +10,9 @@ from starlette.responses import Response
 
 from ringrift.node.api.routes import build_app
 from ringrift.node.net import access
-from ringrift.node.net.access import Access, ApiRoute, RequestError
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.wire.certificates import Subject
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.admission import make_closed_cluster
 from tests.support.cluster.state.cluster import sha
 from tests.support.node.virtual_clock import VirtualClock

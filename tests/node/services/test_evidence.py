@@ -23,13 +23,14 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import ReplicaPlacement
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.net import credentials
-from ringrift.node.net.access import RequestError, authorize_proposal
+from ringrift.node.net.access import authorize_proposal
 from ringrift.node.services.evidence import Endorser, EvidenceWriter
 from ringrift.present.certification import describe_basis
 from ringrift.registry.errors import ModelUnavailableError
 from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire import certificates
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
 from tests.support.cluster.pipeline.panels import PanelCluster

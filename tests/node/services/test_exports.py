@@ -12,10 +12,10 @@ from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.members import Reach
 from ringrift.node.api.shard_listing import list_shards
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.services.exports import UPLOAD_TOPIC, ExportService
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.state.cluster import CONFIG, Ledger, make_boot, sha, shard
 from tests.support.node.context import fake_context
 from tests.support.node.virtual_clock import VirtualClock

@@ -13,7 +13,6 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.node.api.routes import build_app
-from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.services.games import (
     GET_TOPIC,
@@ -26,6 +25,7 @@ from ringrift.node.services.games import (
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.games import CellChange, GameStepView, GameSummaryView, GameView
+from ringrift.wire.http.requests import RequestError
 from tests.support import dashboard
 from tests.support.blocking import run_after_checkpoint
 from tests.support.node.context import fake_context

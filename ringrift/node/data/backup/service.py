@@ -18,10 +18,11 @@ from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, rea
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.health.codes import BACKUP_CIRCUIT
-from ringrift.node.net.access import Access, ApiRoute, RequestError, decode_body, json_response
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.http.requests import RequestError, decode_body, json_response
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue
 

@@ -14,10 +14,10 @@ from ringrift.engine.baselines import BASELINES
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.health.detectors.learning import detect
 from ringrift.node.health.scan import Scan
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import Opponent
 from ringrift.stats.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
 from ringrift.stats.feedback.regression import Severity, grade_regression
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.views import ProblemView
 from tests.node.health.test_problems import observed
 from tests.support.cluster.pipeline.feedback import (

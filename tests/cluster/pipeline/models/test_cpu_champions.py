@@ -10,9 +10,9 @@ from ringrift.cluster.pipeline.models.ratings import collect_matches
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.work import EqualTime, EvaluationWork
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.wire.actions import SetChampion
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.cluster.pipeline.tracks import Cluster
 from tests.support.cluster.state.cluster import CONFIG, match

@@ -16,9 +16,9 @@ from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.work import TransferOutcome
 from ringrift.node.api.manual_transfer import build_manual_transfer
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TransferModel
+from ringrift.wire.http.requests import RequestError
 from ringrift.wire.presets import TRUNKS
 from tests.support.cluster.state.cluster import (
     CONFIG,

@@ -15,11 +15,11 @@ from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_m
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.results import Refused
 from ringrift.node.controllers import create_lease_table
-from ringrift.node.net.access import RequestError
 from ringrift.settings.schema import PromotionSettings, Settings
 from ringrift.stats.feedback.regression import ROLLBACK_WINDOW_S
 from ringrift.wire.actions import SetChampion
 from ringrift.wire.events import CandidateReopened
+from ringrift.wire.http.requests import RequestError
 from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.cluster.pipeline.tracks import Cluster
 from tests.support.cluster.state.cluster import CONFIG, match, shard

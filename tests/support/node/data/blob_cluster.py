@@ -21,9 +21,9 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.transfer import SourceSelector
-from ringrift.node.net.access import error_response
 from ringrift.node.net.tls import PeerPort, TlsContexts
 from ringrift.wire.certificates import Subject
+from ringrift.wire.http.requests import error_response
 from ringrift.wire.join import Place
 from tests.support.cluster.state.cluster import Ledger, make_abilities, make_boot
 from tests.support.node.net.authority import Certificates

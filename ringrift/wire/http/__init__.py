@@ -1,0 +1,1 @@
+"""The HTTP server code that the node and the move server share."""
