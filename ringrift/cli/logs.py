@@ -86,7 +86,7 @@ def logs(
 
 
 def _print_page(page: LogsView, *, as_json: bool) -> None:
-    from ringrift.node.runtime.log_records import format_line, supports_color
+    from ringrift.settings.logs.records import format_line, supports_color
 
     color = supports_color(sys.stdout)
     for line in page.lines:

@@ -118,10 +118,10 @@ def serve(
     import trio
 
     from ringrift.base.limits import raise_open_file_limit
-    from ringrift.node.runtime.reporting import logging_to
     from ringrift.ops.models import announce_compilation
     from ringrift.serve.follower import ModelFollower
     from ringrift.serve.run import run_server
+    from ringrift.settings.logs.setup import logging_to
 
     raise_open_file_limit()  # Each queued request holds a connection.
     memory = _plan_memory(workers)

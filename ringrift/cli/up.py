@@ -17,7 +17,6 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, warn
 from ringrift.cli.shared.streams import discard_output
-from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import Sentinel, is_running
 from ringrift.ops.startup import check_start, describe_standalone
@@ -25,6 +24,7 @@ from ringrift.present.live_view import WATCHED_MODELS, LiveView
 from ringrift.registry.connection.addresses import load_proxy
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.location.locate import locate_usable
+from ringrift.settings.logs.files import OUTPUT_LOG
 
 if TYPE_CHECKING:
     from ringrift.client import Client

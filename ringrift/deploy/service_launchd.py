@@ -19,7 +19,7 @@ from ringrift.deploy.service_spec import (
     require_success,
     run_manager_command,
 )
-from ringrift.node.runtime.log_files import OUTPUT_LOG
+from ringrift.settings.logs.files import OUTPUT_LOG
 
 SYSTEM_DIRECTORY = Path("/Library/LaunchDaemons")
 RESTART_INTERVAL_S = 30

@@ -32,8 +32,8 @@ from ringrift.node.runtime.allocator import release_free_memory_periodically, us
 from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
-from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.startup_errors import is_temporary
+from ringrift.settings.logs.setup import print_error, print_warning
 from ringrift.settings.start_hold import wait_for_release
 from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.problems import kinds

@@ -25,8 +25,8 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.activity import Activity
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import RestartPolicy, Supervisor
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.service import Service
 from ringrift.node.worker.attempt import Propose
 from ringrift.node.worker.devices import GpuAllocator

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Self
 from ringrift.base.errors import UserError
 from ringrift.base.format import format_duration
 from ringrift.base.processes import PYTHON
-from ringrift.node.runtime.log_files import OUTPUT_LOG
+from ringrift.settings.logs.files import OUTPUT_LOG
 from ringrift.wire.views import ModelQuery
 
 START_TIMEOUT_S = 60.0

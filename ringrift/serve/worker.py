@@ -8,9 +8,9 @@ import signal
 import sys
 from contextlib import suppress
 
-from ringrift.node.runtime.reporting import logging_to
 from ringrift.serve.messages import Limits
 from ringrift.serve.tasks import INTERRUPT_SIGNAL, LENGTH_BYTES, TASK_DECODER, Task, encode_frame
+from ringrift.settings.logs.setup import logging_to
 from ringrift.train.base.process import limit_cpu_usage, release_freed_memory
 from ringrift.wire.decoding import json_decoder
 

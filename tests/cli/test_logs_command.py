@@ -9,9 +9,9 @@ import pytest
 import structlog
 
 from ringrift.client import NotRunningError, RefusedError
-from ringrift.node.runtime.log_records import encode_record
-from ringrift.node.runtime.reporting import logging_to
 from ringrift.ops import logs
+from ringrift.settings.logs.records import encode_record
+from ringrift.settings.logs.setup import logging_to
 from ringrift.wire.logs import LogsView
 from tests.support.cli import ringrift
 

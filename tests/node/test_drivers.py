@@ -21,8 +21,8 @@ from ringrift.cluster.state.members import Reach
 from ringrift.node.data.history import History, Recorder
 from ringrift.node.lifecycle.member import MembershipError
 from ringrift.node.raft.proposer import Proposer
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services.leader import ControllerDriver
 from ringrift.sim.disk import MemoryDisk
 from ringrift.wire.events import AnyEvent, LoopFailed

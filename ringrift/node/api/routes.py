@@ -25,7 +25,7 @@ from ringrift.node.api.metrics import serve_metrics
 from ringrift.node.api.model_listing import build_models_response, parse_model_query
 from ringrift.node.net.access import FILES_PREFIX, LOGS_PATH, Access, ApiRoute
 from ringrift.node.net.owner_only import is_stranger
-from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder

@@ -23,8 +23,8 @@ from ringrift.cluster.state.shards import Shard
 from ringrift.cluster.state.work import MAX_ITEMS_V15
 from ringrift.node.data import attempts
 from ringrift.node.raft.replica import EntryCursor, FeedBehindError, Replica
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.details import AttemptView
 from ringrift.wire.events import (

@@ -44,7 +44,6 @@ from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import NullTransport, Voter
 from ringrift.node.runtime.guarded_disk import GuardedDisk
 from ringrift.node.runtime.known_secrets import find_node_secrets
-from ringrift.node.runtime.reporting import logging_to
 from ringrift.settings.directory import (
     Identity,
     NodePaths,
@@ -54,6 +53,7 @@ from ringrift.settings.directory import (
     save_profile_name,
     start_next_boot,
 )
+from ringrift.settings.logs.setup import logging_to
 from ringrift.settings.schema import Settings, SettingsError
 from ringrift.wire.certificates import CertificateError, is_node_certificate
 from ringrift.wire.join import TOKEN_VARIABLE

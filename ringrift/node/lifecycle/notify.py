@@ -6,7 +6,7 @@ import threading
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 
-from ringrift.node.runtime.reporting import print_warning
+from ringrift.settings.logs.setup import print_warning
 
 VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 """The variables for a service's main process, which the node and its jobs must not inherit."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from ringrift.base.format import format_duration
 from ringrift.node.runtime.loops import STABLE_AFTER_S, RestartPolicy
-from ringrift.node.runtime.reporting import signal_name
+from ringrift.settings.logs.setup import signal_name
 
 EXIT_STOPPED = 0
 EXIT_FAILED = 1

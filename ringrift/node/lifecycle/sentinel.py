@@ -47,12 +47,12 @@ from ringrift.node.lifecycle.restarts import (
 )
 from ringrift.node.net.owner_only import OwnerOnly, is_stranger
 from ringrift.node.net.server import bind_when_available
-from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
-from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.settings.directory import NodePaths, PathError, make_directory
+from ringrift.settings.logs.files import OUTPUT_LOG, OutputLog
+from ringrift.settings.logs.setup import logging_to, print_error, print_warning
 from ringrift.settings.profile import absolute_profile, load_settings
 from ringrift.settings.schema import SettingsError
 from ringrift.settings.variables import list_variable_warnings

@@ -17,8 +17,8 @@ from typing import BinaryIO, Final, NamedTuple
 import msgspec
 
 from ringrift.base.bounded import open_bounded
-from ringrift.node.runtime.log_files import FILES_KEPT
-from ringrift.node.runtime.log_records import decode_record
+from ringrift.settings.logs.files import FILES_KEPT
+from ringrift.settings.logs.records import decode_record
 from ringrift.wire.logs import LogLevel, LogLineView
 
 MAX_PAGE_BYTES: Final = 400 * 1024

@@ -16,10 +16,10 @@ from ringrift.node.context import NodeContext
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_reader import START, Position, format_cursor, parse_cursor, read_log
-from ringrift.node.runtime.log_records import MAX_SOURCE_CHARS, clip_line
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.worker.workspace import OFFLINE_ITEM, list_claim_directories
+from ringrift.settings.logs.records import MAX_SOURCE_CHARS, clip_line
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.events import event_level
 from ringrift.wire.http.requests import (

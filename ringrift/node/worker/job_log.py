@@ -19,7 +19,7 @@ import trio
 
 from ringrift.base.clock import BlockingRunner, Clock
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.runtime.log_records import clip_line, encode_record
+from ringrift.settings.logs.records import clip_line, encode_record
 from ringrift.wire.job import JobSpec, Progress, format_unit
 from ringrift.wire.logs import LogLevel
 from ringrift.wire.redaction import REDACTOR, LineRedactor

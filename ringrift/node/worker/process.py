@@ -22,9 +22,9 @@ import msgspec
 import trio
 
 from ringrift.base.clock import Clock
-from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.node.worker.stall import REPORT_FRACTION, StallDetector, measure_cpu_usage
+from ringrift.settings.logs.setup import signal_name
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import CheckJob, Failed, Finished, JobLine, JobSpec, Progress, Weights
 from ringrift.wire.redaction import REDACTOR

@@ -11,8 +11,8 @@ from typing import BinaryIO
 import msgspec
 
 from ringrift.client import ClientError
-from ringrift.node.runtime.log_records import format_line
 from ringrift.settings.directory import PathError
+from ringrift.settings.logs.records import format_line
 from ringrift.settings.schema import SettingsError
 from ringrift.wire.logs import LogLineView
 from ringrift.wire.redaction import REDACTOR, LineRedactor

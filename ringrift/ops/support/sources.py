@@ -21,7 +21,6 @@ from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.cluster.state.formats import NEWEST
-from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.ops.exports.output_file import choose_output_path, create_output_file
 from ringrift.ops.local_logs import LocalLogs
@@ -33,6 +32,7 @@ from ringrift.ops.support.archive import (
 )
 from ringrift.registry.connection.failover import NodeConnection
 from ringrift.settings.directory import read_identity, read_profile_name
+from ringrift.settings.logs.files import OUTPUT_LOG
 from ringrift.settings.profile import load_settings
 from ringrift.settings.schema import redact_settings
 from ringrift.wire.logs import MAX_LOG_LINES, LogLineView

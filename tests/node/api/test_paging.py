@@ -12,7 +12,7 @@ from ringrift.cluster.state import commands as c
 from ringrift.node.api.details import build_detail_routes
 from ringrift.node.api.routes import build_app, build_monitoring_routes
 from ringrift.node.runtime import json_parts
-from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.wire.views import ModelQuery, ModelsView
 from tests.support.cluster.pipeline.panels import PanelCluster
 from tests.support.cluster.state.cluster import CONFIG, Ledger

@@ -15,7 +15,7 @@ import trio
 from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
 from ringrift.node.lifecycle.sentinel import ProbeError, get
 from ringrift.node.net.server import BindError, bind, bind_unix
-from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest, SetNodeMode
 from ringrift.wire.http import server
 from ringrift.wire.http.requests import RequestError

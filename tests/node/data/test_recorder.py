@@ -13,8 +13,8 @@ from trio.testing import MockClock
 from ringrift.cluster.state.results import Applied, Done
 from ringrift.node.data.history import History, Recorder, open_history
 from ringrift.node.raft.replica import EntryCursor, EntryWindow
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.events import ModelPromoted
 from ringrift.wire.raft import Entry
 from tests.support.blocking import run_after_checkpoint

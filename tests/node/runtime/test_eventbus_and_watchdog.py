@@ -3,8 +3,8 @@
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import LagWatchdog, LoopRecord, LoopReporter
-from ringrift.node.runtime.reporting import EventBus
 from tests.support.node.virtual_clock import VirtualClock
 
 

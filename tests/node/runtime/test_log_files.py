@@ -5,7 +5,7 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-from ringrift.node.runtime.log_files import FILES_KEPT, LogFileHandler, OutputLog
+from ringrift.settings.logs.files import FILES_KEPT, LogFileHandler, OutputLog
 
 
 def test_log_is_rotated_and_recreated(tmp_path: Path) -> None:

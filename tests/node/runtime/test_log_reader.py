@@ -10,7 +10,7 @@ import pytest
 from ringrift.node.runtime import job_log_files, log_reader
 from ringrift.node.runtime.job_log_files import JobLogFiles, Quota
 from ringrift.node.runtime.log_reader import GAP_NOTICE, START, parse_cursor, read_log
-from ringrift.node.runtime.log_records import MAX_LINE_CHARS, encode_record, format_line
+from ringrift.settings.logs.records import MAX_LINE_CHARS, encode_record, format_line
 
 
 def record(text: str, level: str = "info", **fields: object) -> bytes:

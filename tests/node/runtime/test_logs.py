@@ -6,7 +6,7 @@ from pathlib import Path
 
 import structlog
 
-from ringrift.node.runtime.reporting import logging_to
+from ringrift.settings.logs.setup import logging_to
 
 
 def read_records(path: Path) -> list[dict[str, object]]:

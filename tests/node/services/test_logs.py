@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from ringrift.node.api.routes import build_app
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.runtime.log_records import encode_record
 from ringrift.node.services.logs import LogService, describe_event
 from ringrift.settings.directory import NodePaths
+from ringrift.settings.logs.records import encode_record
 from ringrift.wire.http.requests import RequestError
 from tests.support import dashboard
 from tests.support.node.context import fake_context

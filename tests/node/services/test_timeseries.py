@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services.timeseries import (
     DAY,
     GPU_LOAD,

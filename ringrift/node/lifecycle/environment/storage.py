@@ -11,10 +11,10 @@ from ringrift.node.lifecycle.environment.identity_files import IdentityFiles
 from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
-from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.preflight import find_unusable
 from ringrift.settings.directory import NodePaths
+from ringrift.settings.logs.files import OUTPUT_LOG, OutputLog
 from ringrift.wire.problems import kinds
 
 POLL_INTERVAL_S = 0.5

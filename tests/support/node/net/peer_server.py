@@ -40,7 +40,7 @@ from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.net.signers import build_signer_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.runtime.event_bus import EventBus
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
 from ringrift.wire import certificates

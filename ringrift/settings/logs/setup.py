@@ -1,7 +1,7 @@
-"""A bounded event bus and structured logging.
+"""Set up a process's structured logging, and print its startup errors.
 
-Neither blocks the event loop. A slow subscriber loses its oldest events, and a full log queue drops
-new records. Both kinds of loss are counted. Records are redacted before they are written.
+Logging never blocks the event loop: a full queue drops new records, and counts them. Records are
+redacted before they are written.
 """
 
 import logging
@@ -10,21 +10,18 @@ import os
 import queue
 import signal
 import sys
-from collections import deque
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Generic, TextIO, TypeVar, cast
+from typing import TextIO, cast
 
 import structlog
-import trio
 
-from ringrift.node.runtime.log_files import LogFileHandler
-from ringrift.node.runtime.log_records import convert_record, format_line, supports_color
+from ringrift.settings.logs.files import LogFileHandler
+from ringrift.settings.logs.records import convert_record, format_line, supports_color
 from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.text import printable_lines
 
-T = TypeVar("T")
 MAX_QUEUED_RECORDS = 10_000
 EXIT_LOGGER = "exit"
 """The logger for fatal errors. It skips stderr, where the process reports them itself."""
@@ -46,71 +43,6 @@ def print_error(message: str) -> None:
 def print_warning(message: str) -> None:
     """Print a startup warning to stderr, without terminal control characters."""
     sys.stderr.write(f"Warning: {printable_lines(REDACTOR.redact(message))}\n")
-
-
-class Subscription(Generic[T]):
-    """An async iterator over a bounded event queue. `dropped` counts events lost to overflow."""
-
-    def __init__(self, bus: "EventBus[T]", capacity: int) -> None:
-        self._bus = bus
-        self._queue: deque[T] = deque(maxlen=capacity)
-        self._arrived = trio.Event()
-        self.dropped = 0
-
-    def offer(self, event: T) -> bool:
-        """Enqueue an event and return whether the oldest event was dropped."""
-        full = len(self._queue) == self._queue.maxlen
-        self.dropped += full
-        self._queue.append(event)
-        self._arrived.set()
-        return full
-
-    def __enter__(self) -> "Subscription[T]":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._bus.unsubscribe(self)
-
-    def __aiter__(self) -> "Subscription[T]":
-        return self
-
-    async def __anext__(self) -> T:
-        while not self._queue:
-            self._arrived = trio.Event()
-            await self._arrived.wait()
-        await trio.lowlevel.checkpoint()
-        return self._queue.popleft()
-
-
-class EventBus(Generic[T]):
-    """A bus that delivers each event to all current subscribers."""
-
-    def __init__(self, capacity: int) -> None:
-        self._capacity = capacity
-        self._subscriptions: list[Subscription[T]] = []
-        self.published = 0
-        self.dropped = 0
-
-    @property
-    def readers(self) -> int:
-        """The number of subscribers."""
-        return len(self._subscriptions)
-
-    def publish(self, event: T) -> None:
-        """Deliver `event` to every subscriber without blocking."""
-        self.published += 1
-        for subscription in self._subscriptions:
-            self.dropped += subscription.offer(event)
-
-    def subscribe(self) -> Subscription[T]:
-        """Return a new subscription. Use it as a context manager to unsubscribe on exit."""
-        subscription = Subscription(self, self._capacity)
-        self._subscriptions.append(subscription)
-        return subscription
-
-    def unsubscribe(self, subscription: Subscription[T]) -> None:
-        """Remove a subscription."""
-        self._subscriptions.remove(subscription)
 
 
 class _DroppingQueueHandler(logging.handlers.QueueHandler):
