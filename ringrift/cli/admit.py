@@ -46,10 +46,7 @@ def admit(
     code = None if code is None else parse_code(code)
     with open_client(target) as client:
         status = client.status()
-        requests = status.join_requests
-        if requests is None:
-            message = f"{status.name} runs an earlier release. Upgrade it, or use `ringrift token`"
-            raise UserError(message, exit_code=1)
+        requests = status.join_requests or ()
         if code is not None:
             action = DenyJoin(code) if deny else ApproveJoin(code, role or "node")
             submit(client, action, as_json=as_json)

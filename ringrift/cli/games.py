@@ -29,7 +29,7 @@ from ringrift.cli.shared.options import (
 )
 from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.cli.shared.submit import require_upgraded_node, resolve_hash_prefix, submit
+from ringrift.cli.shared.submit import resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire.actions import DropGames
 from ringrift.wire.views import ModelQuery
@@ -215,7 +215,6 @@ def _submit_drop(
         undo=undo,
         dry_run=dry_run,
     )
-    require_upgraded_node(target)
     with open_client(target) as client:
         source = selection.source and resolve_label(client, selection.source)
         submit(client, msgspec.structs.replace(request, source=source), as_json=as_json)

@@ -288,13 +288,6 @@ def _change_champion(
     *,
     yes: bool = False,
 ) -> None:
-    # Earlier releases reject the field, so the default is not sent.
     request = actions.SetChampion(config, model, title=UNSET if title == "champion" else title)
     with open_client(target) as client:
-        outdated = client.status().active_format is None
         submit(client, request, yes=yes, as_json=as_json)
-    if outdated:
-        warn(
-            "This node runs an earlier release, so only the champion changed. Resetting the "
-            "self-play model and training parent requires every node to be upgraded."
-        )

@@ -62,6 +62,3 @@ def summarize(
         print_json({"file": str(folder / SUMMARY), "summary": summary})
     else:
         print(folder / SUMMARY)
-
-
-app.command(summarize, name="summarise", show=False)  # The released spelling.

@@ -189,13 +189,10 @@ def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[s
 
 
 def _format_json(summary: "Summary", setup: _Setup, seconds: float) -> str:
-    from ringrift.sim.checkers.rules import RELEASED_NAMES
-
     failures = [
         {
             "seed": o.seed,
             "invariant": v.rule,
-            "rule": RELEASED_NAMES.get(v.rule, v.rule),
             "node": v.node,
             "at_s": v.at,
             "text": v.text,

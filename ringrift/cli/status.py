@@ -33,7 +33,6 @@ from ringrift.present.fleet import (
 from ringrift.present.nodes import build_display_names, format_raft_role
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.present.table import format_table
-from ringrift.present.work_report import fetch_work
 from ringrift.wire.views import MemberView, StatusView
 
 if TYPE_CHECKING:
@@ -70,7 +69,7 @@ def print_status(client: "Client", *, show_all: bool = False) -> None:
     """
     status = client.status()
     if show_all:
-        lines = format_full_report(status, fetch_work(client, status))
+        lines = format_full_report(status, client.work())
     else:
         size = shutil.get_terminal_size()
         height = max(size.lines, MIN_SCREEN_LINES) - 1  # The shell's prompt takes a line.

@@ -16,7 +16,7 @@ from msgspec import UNSET
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, flag, parse_duration, parse_hash_prefix
 from ringrift.cli.shared.output import print_json
-from ringrift.cli.shared.submit import require_upgraded_node, submit_action
+from ringrift.cli.shared.submit import submit_action
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.ops.action_checks import require_possible
 from ringrift.wire.actions import CreateToken, RevokeToken
@@ -51,15 +51,12 @@ def create(
         raise UserError(
             f"--reusable and --ephemeral require --role node. Create one token for each {role}"
         )
-    # Earlier releases reject these fields, so they are sent only when set.
     request = CreateToken(
         role=role,
         lifetime_s=seconds,
         reusable=reusable or UNSET,
         ephemeral=(reusable if ephemeral is None else ephemeral) or UNSET,
     )
-    if request.reusable or request.ephemeral:
-        require_upgraded_node(target)
     with open_client(target) as client:
         require_possible(client, request)
         reply = client.act(request)
@@ -72,7 +69,6 @@ def create(
 @app.command(name="list")
 def list_tokens(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """List unexpired join tokens. Their secrets are not stored and cannot be shown."""
-    require_upgraded_node(target)
     with open_client(target) as client:
         tokens = client.tokens()
     if as_json:
@@ -102,5 +98,4 @@ def revoke(
     if "." in token:
         token = hashlib.sha256(read_token(token).secret).hexdigest()
     request = RevokeToken(token=parse_hash_prefix(token, "token ID"))
-    require_upgraded_node(target)
     submit_action(target, request, as_json=as_json)

@@ -34,7 +34,7 @@ from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.submit import resolve_hash_prefix, submit, submit_action, submit_all
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present.nodes import build_display_names
-from ringrift.present.work_report import fetch_work, format_work_detail, format_work_list
+from ringrift.present.work_report import format_work_detail, format_work_list
 from ringrift.registry.connection import format_target_options
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
@@ -65,7 +65,7 @@ def list_work(
     """List running, pending and recently finished work items."""
     with open_client(target) as client:
         status = client.status()
-        items = fetch_work(client, status, state)
+        items = client.work(state=state)
     if as_json:
         print_json(items)
         return
@@ -87,7 +87,7 @@ def show(
     [item_id] = parse_work_ids(() if item is None else (item,))
     with open_client(target) as client:
         status = client.status()
-        detail = _fetch_detail(client, status, item_id)
+        detail = _fetch_detail(client, item_id)
     if as_json:
         print_json(detail)
         return
@@ -97,8 +97,7 @@ def show(
     print("\n".join(format_work_detail(detail, build_display_names(status), options)))
 
 
-def _fetch_detail(client: "Client", status: StatusView, item_id: int) -> WorkDetailView:
-    """Return an item's details. From an older node, return what its status reports."""
+def _fetch_detail(client: "Client", item_id: int) -> WorkDetailView:
     from ringrift.client import RefusedError
 
     try:
@@ -106,14 +105,9 @@ def _fetch_detail(client: "Client", status: StatusView, item_id: int) -> WorkDet
     except RefusedError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-    is_older_node = status.wait_reasons is None
-    item = next((each for each in status.work if each.id == item_id), None)
-    if item is None or not is_older_node:
         raise UserError(
             f"Work item {item_id} was not found. List the items with `ringrift work list`"
-        )
-    warn("this node's version does not report placement or attempts.")
-    return WorkDetailView(at=status.at, item=item, placement=(), attempts=(), parameters={})
+        ) from error
 
 
 @work.command

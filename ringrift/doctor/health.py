@@ -16,6 +16,7 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import NOT_RUNNING, Context
 from ringrift.settings import hardware
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.presets import CPU_PRESETS
 from ringrift.wire.problems.kinds import get_kind
 from ringrift.wire.views import StatusView
@@ -64,8 +65,10 @@ def _report_request_error(context: Context, error: ClientError) -> Finding:
 
 def _report_no_quorum(status: StatusView, value: str, fix: str) -> Finding:
     outages = (each for each in status.problems or () if get_kind(each.kind).hides_others)
-    because, cure = next(((each.because, each.cure) for each in outages), (status.reason, ""))
-    return failed(value, cause=f"there is no leader or no quorum ({because})", fix=cure or fix)
+    because, steps = next(
+        ((each.because, summarize_fix(each)) for each in outages), (status.reason, "")
+    )
+    return failed(value, cause=f"there is no leader or no quorum ({because})", fix=steps or fix)
 
 
 def check_problems(context: Context) -> Finding:

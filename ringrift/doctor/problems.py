@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from ringrift.doctor.check import Finding, failed, format_list, warning
 from ringrift.doctor.context import Context
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import ProblemView, StatusView
 
@@ -36,7 +37,7 @@ def add_problems(context: Context, check: str, finding: Finding) -> Finding:
         return finding
     worst = problems[0]
     details = context.format_command("health")
-    fix = worst.cure or details
+    fix = summarize_fix(worst) or details
     if context.url is None and _suggests_doctor(worst, status.node_id):
         fix = f"fix the other findings here, if any, then follow `{details}`"
     has_failing_loop = any(each.loops and each.about == status.node_id for each in problems)

@@ -18,7 +18,7 @@ from ringrift.stats.results import (
     list_files,
     read_folder,
     read_summary,
-    summarise,
+    summarize,
     write_summary,
 )
 from ringrift.wire.text import printable
@@ -44,7 +44,7 @@ def summarize_folder(
         played = join_names(sorted({it.who for it in players if len(it.who) < _SHA256_DIGITS}))
         hint = f"Choose one of {played}" if played else "Play a match against it first"
         raise UserError(f"The anchor {anchor} has played no match in {folder}. {hint}")
-    summary = summarise(files, anchor or HEURISTIC, anchor_elo)
+    summary = summarize(files, anchor or HEURISTIC, anchor_elo)
     write_summary(folder / SUMMARY, summary)
     for pair in summary.headlines:
         difference = Comparison(pair.elo, pair.low, pair.high)
@@ -77,7 +77,7 @@ def verify_summaries(
         stated = read_summary(path)
         files = read_folder(path.parent)
         raw -= {path.parent / name for name in files}
-        metrics = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
+        metrics = compare(stated, summarize(files, stated.anchor, stated.anchor_elo))
         mismatches = differences[str(path)] = [metric for metric in metrics if not metric.equal]
         for metric in mismatches if quiet else metrics:
             if metric.equal:

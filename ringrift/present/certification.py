@@ -30,7 +30,7 @@ def describe_basis(model: ModelView) -> str:
     nodes = (
         "" if verdict is None or not verdict.nodes else f"rests on {plural(verdict.nodes, 'node')}"
     )
-    if (certificate := model.get_certificate()) is not None:
+    if (certificate := model.certificate) is not None:
         return f"certified by {describe_approvals(certificate)}; {nodes}"
     if (archived := model.archived) is not None and archived.approvals:
         return f"certified by {_format_approvals(archived.approvals, archived.members)}; {nodes}"

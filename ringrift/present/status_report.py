@@ -167,7 +167,7 @@ def _fit_problem(problem: ProblemView, columns: int, fix_lines: int) -> Block:
         if steps == len(problem.fix):
             fix = _wrap_fix(problem, columns)
         else:
-            fix = _wrap_fix(replace(problem, fix=problem.fix[:steps], cure=""), columns)
+            fix = _wrap_fix(replace(problem, fix=problem.fix[:steps]), columns)
             omitted = plural(len(problem.fix) - steps, "more step" if steps else "step")
             fix.append(f"… {omitted} in `ringrift health`")
         if count_screen_lines((FIX_INDENT + line for line in fix), columns) <= fix_lines:
@@ -178,7 +178,7 @@ def _fit_problem(problem: ProblemView, columns: int, fix_lines: int) -> Block:
 
 def _wrap_fix(problem: ProblemView, columns: int) -> Block:
     """Wrap a fix's instructions. Commands stay whole so that they can be pasted."""
-    commands = {step.shell for step in problem.fix} if problem.fix else {problem.cure}
+    commands = {step.shell for step in problem.fix}
     lines: Block = []
     for line in format_fix(problem):
         is_command = line.strip() in commands

@@ -1,33 +1,15 @@
 """Fetch and format work items for `ringrift work list` and `ringrift work show`."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 from ringrift.base.format import join_names
 from ringrift.present import text
 from ringrift.present.table import format_fields, format_table
 from ringrift.present.work import describe_status, estimate_remaining_s, is_blocked
 from ringrift.wire.details import PlacementView, WorkDetailView
-from ringrift.wire.views import StatusView, WorkView
-
-if TYPE_CHECKING:
-    from ringrift.client import Client
+from ringrift.wire.views import WorkView
 
 MAX_NAMES_PER_PLACEMENT = 3
-
-
-def fetch_work(client: "Client", status: StatusView, state: str | None = None) -> list[WorkView]:
-    """Return the work items in a state or, from an older node, the subset that its status lists."""
-    from ringrift.client import RefusedError
-
-    try:
-        items = client.work(state=state)
-    except RefusedError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        items = status.work
-    return [item for item in items if state in (None, item.state)]
 
 
 def format_work_list(items: Sequence[WorkView], names: Mapping[str, str]) -> list[str]:

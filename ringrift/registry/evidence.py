@@ -46,7 +46,7 @@ def obtain_certificate(
         ModelUnavailableError: The certificate is in an evidence file that cannot be read.
     """
     for _ in range(ENDORSEMENT_POLLS):
-        if model.get_certificate() is None or model.endorsement is not None or registry.stopped:
+        if model.certificate is None or model.endorsement is not None or registry.stopped:
             break
         sleep(POLL_INTERVAL_S)
         model = registry.find(model.sha256, model.config)

@@ -28,6 +28,6 @@ def build_export_metadata(model: ModelView, view: ModelsView) -> ExportMetadata:
         rating=None if model.rating.elo is None else model.rating,
         anchor=view.anchor,
         anchor_elo=view.anchor_elo,
-        certificate=model.get_certificate(),
+        certificate=model.certificate,
         endorsement=model.endorsement,
     )

@@ -130,11 +130,6 @@ def _convert_error(error: ClientError) -> ModelReferenceError | ModelUnavailable
             return ModelReferenceError(str(error))
         case RefusedError(code=code) if code in (UNKNOWN_FILE, FILE_UNAVAILABLE):
             return FileUnavailableError(str(error))
-        case RefusedError(status=404, code=None):
-            return ModelUnavailableError(
-                "The node runs an earlier release that cannot export models or games. Upgrade it, "
-                "or use another node."
-            )
         case _:
             return ModelUnavailableError(str(error))
 

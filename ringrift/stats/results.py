@@ -2,7 +2,7 @@
 
 `matches.jsonl` and `*.matches.jsonl` files contain one `RawMatch` per line, with enough detail to
 compute ratings and reproduce the match. A directory's `summary.json` covers all such files under
-it. `summarise` recomputes the summary, and `compare` checks it against the stored one.
+it. `summarize` recomputes the summary, and `compare` checks it against the stored one.
 """
 
 import hashlib
@@ -383,7 +383,7 @@ def write_summary(path: Path, summary: Summary) -> None:
         file.write(msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n")
 
 
-def summarise(
+def summarize(
     files: Mapping[str, Sequence[RawMatch]], anchor: str, anchor_elo: float = 1200.0
 ) -> Summary:
     """Compute scores, ratings and head-to-head differences.

@@ -1,7 +1,6 @@
 """Turn the steps of a suggested fix into commands that work when pasted into a shell."""
 
 import shlex
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -20,7 +19,7 @@ class RemoteAccess:
 
 
 def resolve_fixes(status: StatusView, remote: RemoteAccess | None = None) -> StatusView:
-    """Return `status` with complete commands in the `fix` and `cure` of each problem.
+    """Return `status` with complete commands in the `fix` of each problem.
 
     Args:
         status: The status of a node.
@@ -28,10 +27,8 @@ def resolve_fixes(status: StatusView, remote: RemoteAccess | None = None) -> Sta
     """
 
     def resolve(problem: ProblemView) -> ProblemView:
-        if not problem.fix:  # Older nodes send only `cure`.
-            return problem
         steps = tuple(_resolve_step(step, status, remote) for step in problem.fix)
-        return replace(problem, fix=steps, cure=_summarize(steps))
+        return replace(problem, fix=steps)
 
     if not status.problems:
         return status
@@ -40,8 +37,6 @@ def resolve_fixes(status: StatusView, remote: RemoteAccess | None = None) -> Sta
 
 def format_fix(problem: ProblemView) -> list[str]:
     """Format a resolved fix with each command on its own line."""
-    if not problem.fix:
-        return [problem.cure] if problem.cure else []
     lines: list[str] = []
     for step in problem.fix:
         if instruction := _format_instruction(step):
@@ -51,7 +46,9 @@ def format_fix(problem: ProblemView) -> list[str]:
     return lines
 
 
-def _summarize(steps: Sequence[FixStep]) -> str:
+def summarize_fix(problem: ProblemView) -> str:
+    """Format a resolved fix on one line."""
+    steps = problem.fix
     if len(steps) == 1 and not _format_instruction(steps[0]):
         return steps[0].shell
     return " ".join(

@@ -28,7 +28,8 @@ from ringrift.wire.actions import (
     SetNodeMode,
     ShareSettings,
 )
-from ringrift.wire.views import EventView, FilesAtRiskView, SettingsView, SettingView, StatusView
+from ringrift.wire.details import WorkListView
+from ringrift.wire.views import EventView, FilesAtRiskView, StatusView
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import FakeNode, fake_node
@@ -193,6 +194,7 @@ def test_status_prints_text_or_json(node: FakeNode, data: Path) -> None:
     page = ringrift("status", "--data", data).stdout
     assert "leader anvil" in page and "40/64 games" in page and "failing loop: history" in page
     assert "watchdog" not in page
+    node.raw["/work"] = 200, msgspec.json.encode(WorkListView(at=0.0, items=dashboard.STATUS.work))
     assert "watchdog" in ringrift("status", "--all", "--data", data).stdout
     assert max(map(len, page.splitlines())) <= 100
     as_json = ringrift("status", "--json", "--data", data).stdout
@@ -386,10 +388,6 @@ def test_config_history_shows_values_and_authors(node: FakeNode, data: Path) -> 
     history = msgspec.json.decode(as_text)
     assert [change["value"] for change in history["pipeline.batch_size"]] == ["64", "32"]
     assert history["pipeline.configs"] == []
-    older = SettingView(name="pipeline.configs", value="[]", by=None, before=None)
-    node.raw["/settings"] = 200, msgspec.json.encode(SettingsView(settings=(older,)))
-    refused = ringrift("config", "history", "--data", data)
-    assert refused.returncode == 1 and "Upgrade" in refused.stderr
 
 
 def test_drain_waits_until_finished_or_cancelled(node: FakeNode, data: Path) -> None:

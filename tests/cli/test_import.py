@@ -184,14 +184,6 @@ def test_rejected_file_is_removed_from_the_store(
     assert stored_hashes(data) == {SHARD.stem}, "it was there before"
 
 
-def test_outdated_node_error_suggests_a_restart(
-    node: FakeNode, data: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    node.raw["/actions"] = (400, msgspec.json.encode(ErrorView(error="the body is no action")))
-    assert run_import(SHARD, data=data) == 2
-    assert "ringrift restart --data" in capsys.readouterr().err
-
-
 def test_corrupt_stored_file_is_replaced(node: FakeNode, data: Path) -> None:
     store = BlobStore(data / "blobs")
     store.copy(SHARD, SHARD.stem)

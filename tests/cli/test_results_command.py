@@ -42,7 +42,7 @@ def folder(tmp_path: Path) -> Path:
 def test_fresh_summary_passes_verification(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert _run("summarise", str(folder / "hex8_2p")) == 0
+    assert _run("summarize", str(folder / "hex8_2p")) == 0
     assert _run("verify", str(folder)) == 0
     out = capsys.readouterr().out
     assert "equal    matches[0].score = 0.75" in out
@@ -50,7 +50,7 @@ def test_fresh_summary_passes_verification(
 
 
 def test_modified_summary_is_detected(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    _run("summarise", str(folder / "hex8_2p"))
+    _run("summarize", str(folder / "hex8_2p"))
     path = folder / "hex8_2p" / "summary.json"
     path.write_text(path.read_text().replace('"score": 0.75', '"score": 0.85'))
     assert _run("verify", str(folder), "--quiet") == 1
@@ -60,7 +60,7 @@ def test_modified_summary_is_detected(folder: Path, capsys: pytest.CaptureFixtur
 
 
 def test_modified_match_is_detected(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    _run("summarise", str(folder / "hex8_2p"))
+    _run("summarize", str(folder / "hex8_2p"))
     path = folder / "hex8_2p" / "matches.jsonl"
     path.write_text(path.read_text().replace('"blocks": [2', '"blocks": [1'))
     assert _run("verify", str(folder)) == 1

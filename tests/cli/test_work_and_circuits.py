@@ -68,16 +68,6 @@ def test_work_show_explains_a_pending_item(node: FakeNode, data: Path) -> None:
     assert msgspec.json.decode(as_json, type=WorkDetailView) == detail
 
 
-def test_work_commands_use_the_status_of_an_older_node(node: FakeNode, data: Path) -> None:
-    node.raw["/work"] = node.raw["/work/61"] = node.raw["/work/7"] = 404, b'{"error": "No route."}'
-    node.status = change(node.status, wait_reasons=None)
-    listed = json.loads(ringrift("work", "list", "--json", "--data", data).stdout)
-    assert len(listed) == len(node.status.work)
-    shown = ringrift("work", "show", "61", "--data", data)
-    assert "40 of 64 games" in shown.stdout and "Warning" in shown.stderr
-    assert ringrift("work", "show", "7", "--data", data).returncode == 2
-
-
 def test_circuits_lists_another_node_or_reports_why_it_cannot(node: FakeNode, data: Path) -> None:
     detail = NodeDetailView(at=0, node=dashboard.NODE, work=(), circuits=dashboard.CIRCUITS[:1])
     serve(node, "/nodes/n-22c4", detail)

@@ -24,6 +24,7 @@ from ringrift.wire.check import StageResult
 from ringrift.wire.job import CheckWorkload, SelfplayJob
 from ringrift.wire.join import Place
 from ringrift.wire.problems.kinds import KINDS
+from ringrift.wire.views import FixStep
 from tests.support.doctor_site import (
     DAY_S,
     ENGINE_REPORT,
@@ -542,8 +543,8 @@ def peer_certificate_expired(site: Site) -> None:
 @fault("signers", "warning", "On bellows: `ringrift operator authority")
 def only_one_voter_can_sign(site: Site) -> None:
     site.update_node("bellows", signer=False)
-    cure = "On bellows: `ringrift operator authority`"
-    site.add_problem("single_signer", cure=cure)
+    advice = "On bellows: `ringrift operator authority`"
+    site.add_problem("single_signer", fix=(FixStep("", shell=advice),))
 
 
 @fault("signers", "failed", "start a signer")
@@ -668,7 +669,9 @@ def backup_destination_refuses(site: Site) -> None:
 
 @fault("problems", "failed", "ringrift work retry 57")
 def work_item_failed(site: Site) -> None:
-    site.add_problem("work_failed", severity="problem", cure="ringrift work retry 57")
+    site.add_problem(
+        "work_failed", severity="problem", fix=(FixStep("", shell="ringrift work retry 57"),)
+    )
 
 
 @pytest.mark.extended
@@ -791,7 +794,7 @@ def test_warning_does_not_hide_a_severe_problem(site: Site) -> None:
 
 def test_doctor_does_not_suggest_running_itself(site: Site) -> None:
     step = views.FixStep(text="Find the cause", command=("doctor",), node="anvil-1")
-    site.add_problem("work_failed", fix=(step,), cure="ringrift doctor")
+    site.add_problem("work_failed", fix=(step,))
     assert "ringrift doctor" not in site.diagnose("problems")["problems"].fix
 
 

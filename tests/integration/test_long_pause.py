@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.client import Client, ClientError
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.views import ProblemView, StatusView
 from tests.support.integration.cluster import data_directory, is_listening
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
@@ -151,11 +152,15 @@ def test_cluster_returns_after_27_and_200_days(network: Network) -> None:
     stop(revoked, *nodes)
     site.set_day(227)
     start(*others)
-    assert "recover" not in await_problem(others[0], "certificate_expired", "expired on").cure
+    assert "recover" not in summarize_fix(
+        await_problem(others[0], "certificate_expired", "expired on")
+    )
     start(signer, site.worker, revoked)
     await_ready(*site.voters)
     await_problem(signer, "node_away", "certificate has expired")
-    site.apply_fix(site.worker, "node", await_problem(site.worker, "certificate_expired", "").cure)
+    site.apply_fix(
+        site.worker, "node", summarize_fix(await_problem(site.worker, "certificate_expired", ""))
+    )
     with pytest.raises(AssertionError, match="expired on") as caught:
         site.operator.run(RINGRIFT, "members")
     site.apply_fix(site.operator, "operator", str(caught.value))

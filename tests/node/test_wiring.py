@@ -188,7 +188,7 @@ async def capture_apps(node: Node, monkeypatch: pytest.MonkeyPatch) -> dict[str,
     def open_peer_port(*_: object, app: ASGIApp, **__: object) -> None:
         raise ExceptionGroup("", [CapturedAppError(app)])
 
-    monkeypatch.setattr("ringrift.wire.http.server.serve", serve)
+    monkeypatch.setattr("ringrift.node.net.server.serve", serve)
     monkeypatch.setattr("ringrift.node.net.peers.PeerPort", open_peer_port)
     for loop in node.context.supervisor._loops:
         if loop.name in ("probes", "http", "http-exposed", "operators", "door"):

@@ -18,7 +18,7 @@ from ringrift.ops.matches.store import load_parts, save_part
 from ringrift.ops.matches.summary import build_outcome, compute_score, find_stop, format_outcome
 from ringrift.ops.matches.workflow import MatchRequest, play_matches
 from ringrift.registry.registry import ModelRegistry
-from ringrift.stats.results import ResultsError, append_raw, read_raw, summarise
+from ringrift.stats.results import ResultsError, append_raw, read_raw, summarize
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.match_details import GameEnding, MatchDetails, MoveTimes
 
@@ -163,7 +163,7 @@ def test_position_that_occurs_in_two_parts_is_saved_and_summarized(tmp_path):
     repeating = msgspec.structs.replace(last, openings=(first.openings[0], *last.openings[1:]))
     for part in (first, repeating):
         save_result(tmp_path, LONG, part)
-    summary = summarise({"file": read_raw(tmp_path / "matches.jsonl")}, "random-1")
+    summary = summarize({"file": read_raw(tmp_path / "matches.jsonl")}, "random-1")
     assert [match.games for match in summary.matches] == [40, 40]
 
 

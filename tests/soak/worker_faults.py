@@ -24,6 +24,7 @@ from pathlib import Path
 import psutil
 
 from ringrift.settings.directory import NodePaths
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.views import ProblemView
 from tests.support.soak.clock import shift_clock
 from tests.support.soak.worker_site import CONFIG, WORKER, WorkerSite, mount
@@ -199,7 +200,7 @@ def run_fault(site: WorkerSite, broken: Fault) -> str:
                 site.run("work", "cancel", str(item.id))
     return (
         f"{problem.kind} after {shown_s:.0f} s, cleared {cleared_s:.0f} s after the fix\n"
-        f"  cause  {problem.because}\n  fix    {problem.cure}"
+        f"  cause  {problem.because}\n  fix    {summarize_fix(problem)}"
     )
 
 

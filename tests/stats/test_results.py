@@ -19,7 +19,7 @@ from ringrift.stats.results import (
     read_raw,
     read_summary,
     search_hash,
-    summarise,
+    summarize,
     write_summary,
 )
 from ringrift.wire.job import EvaluationDone
@@ -68,10 +68,10 @@ def test_results_file_round_trip(tmp_path: Path):
 def test_duplicate_games_are_rejected():
     again = make_match(MODEL, ANCHOR, [2, 1, 2, 2], salt=6)
     with pytest.raises(ResultsError, match=r"b.jsonl, line 1, repeats games from a.jsonl, line 1"):
-        summarise({"a.jsonl": MATCHES, "b.jsonl": [again]}, "heuristic-2")
+        summarize({"a.jsonl": MATCHES, "b.jsonl": [again]}, "heuristic-2")
     swapped = msgspec.structs.replace(again, lone=again.others, others=again.lone, judge="a" * 64)
     with pytest.raises(ResultsError, match="repeats games"):
-        summarise({"a.jsonl": MATCHES, "b.jsonl": [swapped]}, "heuristic-2")
+        summarize({"a.jsonl": MATCHES, "b.jsonl": [swapped]}, "heuristic-2")
 
 
 @pytest.mark.extended
@@ -83,7 +83,7 @@ def test_match_json_round_trip(blocks: list[int], early: bool):
 
 
 def test_summary_has_scores_ratings_and_comparisons():
-    summary = summarise({"matches.jsonl": MATCHES}, "heuristic-2")
+    summary = summarize({"matches.jsonl": MATCHES}, "heuristic-2")
     first = summary.matches[0]
     assert (first.games, first.first_places, first.score) == (16, 12, 0.75)
     assert first.low < 0.75 < first.high
@@ -99,14 +99,14 @@ def test_summary_has_scores_ratings_and_comparisons():
 
 def test_invalid_match_is_listed_but_not_rated():
     alike = msgspec.structs.replace(MATCHES[0], finals=(MATCHES[0].finals[0],) * 8)
-    summary = summarise({"matches.jsonl": [alike]}, "heuristic-2")
+    summary = summarize({"matches.jsonl": [alike]}, "heuristic-2")
     assert summary.matches[0].invalid == "2 of 16 games are distinct; 90% are required"
     assert list(summary.ratings["hex8_2p"]) == [ANCHOR.text]
     assert summary.headlines == ()
 
 
 def test_compare_identifies_wrong_values(tmp_path: Path):
-    computed = summarise({"matches.jsonl": MATCHES}, "heuristic-2")
+    computed = summarize({"matches.jsonl": MATCHES}, "heuristic-2")
     write_summary(tmp_path / "summary.json", computed)
     stated = read_summary(tmp_path / "summary.json")
     assert all(metric.equal for metric in compare(stated, computed))

@@ -40,6 +40,7 @@ from ringrift.node.net import credentials
 from ringrift.node.worker import answer_check
 from ringrift.settings.directory import Identity, NodePaths, write_identity
 from ringrift.wire import certificates, views
+from ringrift.wire.views import FixStep
 from tests.support.ports import free_offset
 from tests.support.systemd import FakeSystemd
 
@@ -341,7 +342,12 @@ class Site:
         self.add_problem("loop_fails", about="anvil-1", loops=(name,), because=reason)
 
     def add_problem(self, kind: str, **fields: object) -> None:
-        defaults = {"severity": "warning", "what": kind, "because": "of a test", "cure": "wait"}
+        defaults = {
+            "severity": "warning",
+            "what": kind,
+            "because": "of a test",
+            "fix": (FixStep("", shell="wait"),),
+        }
         subject = "node" if "about" in fields else "cluster"
         problem = views.ProblemView(kind=kind, subject=subject, **(defaults | fields))
         self.update(problems=(*self.status.problems, problem))

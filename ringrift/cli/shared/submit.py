@@ -30,17 +30,6 @@ def submit_action(target: Target, request: actions.ActionRequest, *, as_json: bo
         submit(client, request, as_json=as_json)
 
 
-def require_upgraded_node(target: Target) -> None:
-    """Raise `UserError` if the node runs ringrift 0.1.0, which lacks this command."""
-    with open_client(target) as client:
-        status = client.status()
-    if status.supported_format is None:
-        raise UserError(
-            f"{status.name} runs an earlier release without this feature. Upgrade and restart it",
-            exit_code=1,
-        )
-
-
 def select_node(client: "Client", status: "StatusView", target: Target, name: str | None) -> str:
     """Return the ID of the node that an action applies to.
 

@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from ringrift.deploy.capacity.providers import ProviderInstance
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.fleet import MAX_FINDINGS, MAX_INSTANCES, Finding, FleetReport, Instance
 from ringrift.wire.views import MemberView, StatusView
 
@@ -102,7 +103,7 @@ def find_tailscale_problems(status: StatusView) -> Iterator[Finding]:
                 problem.what,
                 problem.because,
                 so=problem.so,
-                fix=problem.cure,
+                fix=summarize_fix(problem),
                 severity=problem.severity,
                 node=problem.about if problem.subject == "node" else None,
             )

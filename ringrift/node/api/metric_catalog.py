@@ -30,7 +30,6 @@ LOCAL_METRICS = {
     "ringrift_election_duration_seconds": _gauge(
         "Time without a leader before the latest election that this node observed"
     ),
-    "ringrift_event_loop_lag_ms": _gauge("Deprecated: use ringrift_event_loop_lag_seconds"),
     "ringrift_event_loop_lag_seconds": _gauge("99th percentile of event loop lag"),
     "ringrift_gpu_busy_percent": _gauge("Utilization of each local GPU, in percent", "gpu"),
     "ringrift_gpu_memory_used_bytes": _gauge("Memory in use on each local GPU, in bytes", "gpu"),

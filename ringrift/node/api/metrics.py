@@ -160,7 +160,6 @@ def _sample_local_node(status: StatusView) -> Iterator[Sample]:
     yield "ringrift_slots_busy", (), local.slots_busy
     yield "ringrift_memory_percent", (), local.memory_percent
     yield "ringrift_disk_free_bytes", (), local.disk_free_bytes
-    yield "ringrift_event_loop_lag_ms", (), local.loop_lag_ms
     yield "ringrift_event_loop_lag_seconds", (), local.loop_lag_ms and local.loop_lag_ms / 1000
     for index, percent in enumerate(local.gpus_busy_percent):
         yield "ringrift_gpu_busy_percent", (str(index),), percent

@@ -80,6 +80,5 @@ def _drop_details(model: ModelView) -> ModelView:
         panel=None,
         evaluators=(),
         certificate=None,
-        refilled_certificate=None,
         endorsement=None,
     )

@@ -113,8 +113,5 @@ def describe_exit_code(code: int) -> str:
 
 
 def is_planned_restart(last_exit: str | None) -> bool:
-    """Return whether a sentinel's description of an exit denotes a requested restart.
-
-    A sentinel can be older than its node, so the text used by version 0.1.0 is accepted too.
-    """
-    return last_exit in (describe_exit_code(EXIT_RESTART), "asked to be started anew")
+    """Return whether a sentinel's description of an exit denotes a requested restart."""
+    return last_exit == describe_exit_code(EXIT_RESTART)

@@ -140,11 +140,6 @@ class Importer:
             message = f"Cannot copy the file to the node ({error}). Fix this and import it again."
             raise NotImportedError(message, RETRYABLE) from error
         except ClientError as error:
-            if isinstance(error, RefusedError) and error.status == HTTPStatus.BAD_REQUEST:
-                raise NotImportedError(
-                    "The node runs an older version that cannot import this file. Restart it with "
-                    f"`ringrift restart{self.options}`."
-                ) from error
             raise NotImportedError(
                 str(error), RETRYABLE if _may_be_applied(error) else None
             ) from error

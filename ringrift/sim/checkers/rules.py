@@ -1,6 +1,6 @@
 """The names of the invariants that the simulator checks."""
 
-from typing import Final, Literal
+from typing import Literal
 
 Rule = Literal[
     "at most one leader per term",
@@ -54,30 +54,3 @@ Rule = Literal[
     "self-play and training continue",
     "health explains stalls",
 ]
-
-RELEASED_NAMES: Final[dict[Rule, str]] = {
-    "at most one leader per term": "one leader a term",
-    "at most one vote per term": "one vote a term",
-    "commits require a current-term entry": "a leader decides by its own term",
-    "commits require a quorum": "a majority decides",
-    "acknowledged entries are durable": "a node acknowledges what it has durably",
-    "snapshots match the committed log": "a snapshot is of the decided history",
-    "state machines are deterministic": "states equal at equal index",
-    "commands require an open session": "a command of no open session never runs",
-    "retries return the same result": "answers never change",
-    "writes are linearizable": "a write follows all that returned before it",
-    "reads are linearizable": "a read sees all that returned before it",
-    "reads see only committed entries": "a read sees only what was decided",
-    "at most one write per index": "one write an index",
-    "at most one active claim per item": "one live claim an item",
-    "stale claims are rejected": "work under its current claim",
-    "dependencies complete first": "work after what it depends on",
-    "claims do not expire early": "a renewed claim lives on",
-    "membership changes affect one voter": "one voter at a time",
-    "leaders commit before changing voters": "a leader decides before it changes voters",
-    "nodes use the latest configuration": "the newest voters in the log count",
-    "a leader is elected within 10 s of recovery": "a leader within 10 s of healing",
-    "operations terminate": "operations end",
-    "no unexpected exceptions": "nothing unexpected is raised",
-}
-"""Earlier names, which the `rule` field of `ringrift sim --json` keeps using."""

@@ -12,8 +12,6 @@ from ringrift.client import (
     AsyncClient,
     ClientError,
     CredentialsError,
-    InvalidResponseError,
-    RefusedError,
     Remote,
 )
 from ringrift.registry.connection import MAX_CONNECTION_AGE_S
@@ -90,14 +88,7 @@ class Connection:
 
     async def fetch_access(self) -> AccessView:
         """Return the permissions on the attached node."""
-        try:
-            return await self.client.access()
-        except (RefusedError, InvalidResponseError) as error:
-            if isinstance(error, RefusedError) and error.status != 404:
-                raise
-            # Older nodes cannot report the role, but still reject unauthorized actions.
-            is_loopback = isinstance(self.client.address, str)
-            return AccessView(role="unknown", actions=not is_loopback, logs=False)
+        return await self.client.access()
 
     def _start_search(self, failed: Address | None) -> None:
         find_node = self._find_node

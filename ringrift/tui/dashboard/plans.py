@@ -12,6 +12,7 @@ from ringrift.tui.dashboard import queries
 from ringrift.tui.dashboard.setting_values import format_value
 from ringrift.tui.dashboard.state import ClusterData
 from ringrift.wire import actions as api
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.impact import action_warnings, find_obstacle, find_revocation_obstacle
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
 
@@ -283,7 +284,7 @@ def plan_fix(data: ClusterData, keys: Sequence[str]) -> Plan:
             return Plan(
                 remedies,
                 f"Apply the suggested fix for {join_names([repr(p.what) for p in problems])}?",
-                " ".join(problem.cure for problem in problems[:MAX_LISTED_NAMES]),
+                " ".join(summarize_fix(problem) for problem in problems[:MAX_LISTED_NAMES]),
             )
 
 

@@ -51,7 +51,7 @@ async def _fetch_models(client: AsyncClient, previous: ModelIndex | None) -> Mod
     recent = await client.models(RECENT_MODELS)
     if previous is not None and previous.recent is recent:
         return previous
-    if len(recent.models) >= sum(recent.counts.values()):  # Older nodes return every model.
+    if len(recent.models) >= sum(recent.counts.values()):
         return ModelIndex(recent)
     history = None if previous is None else previous.history
     if history is not None and abs(recent.at - history.at) < HISTORY_INTERVAL_S:
@@ -62,9 +62,7 @@ async def _fetch_models(client: AsyncClient, previous: ModelIndex | None) -> Mod
 
 
 async def _fetch_notable(client: AsyncClient, _: object) -> tuple[EventView, ...]:
-    events = await client.recent_events(MAX_EVENTS // 2, names=tuple(NOTABLE_EVENTS))
-    # Older nodes ignore `names`.
-    return tuple(event for event in events if event.name in NOTABLE_EVENTS)
+    return tuple(await client.recent_events(MAX_EVENTS // 2, names=tuple(NOTABLE_EVENTS)))
 
 
 MODELS: Final = Query[ModelIndex]("models", _fetch_models, 4, cached=True)

@@ -125,7 +125,6 @@ class ProblemView(View, frozen=True):
         what: A short title.
         because: The cause.
         so: The consequence.
-        cure: The steps of `fix` on one line.
         subject: The type of object affected.
         about: The affected node, background loop, work item or game configuration.
         since_s: The problem's duration in seconds.
@@ -140,7 +139,6 @@ class ProblemView(View, frozen=True):
     what: str
     because: str
     so: str = ""
-    cure: str = ""
     subject: Subject = "cluster"
     about: str = ""
     since_s: float | None = None

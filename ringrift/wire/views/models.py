@@ -265,8 +265,6 @@ class ModelView(View, frozen=True):
         panel: The nodes that evaluate it together, or did so, if there are any.
         certificate: The signed evidence for its promotion. None if it was not promoted, or was
             promoted manually or without a panel, or if one of the next two fields is set.
-        refilled_certificate: The certificate, if a seat of its panel was refilled. Earlier releases
-            cannot decode such a certificate.
         archived: For an old model, what is known of its verdict without reading its evidence file.
         endorsement: A voter's signature of the certificate under the cluster root.
         certified: Whether a panel certified its promotion, even if the certificate is archived or
@@ -302,7 +300,6 @@ class ModelView(View, frozen=True):
     architecture: str | None = None
     panel: PanelView | None = None
     certificate: Certificate | None = None
-    refilled_certificate: Certificate | None = None
     archived: ArchivedVerdictView | None = None
     endorsement: Endorsement | None = None
     certified: bool | None = None
@@ -338,10 +335,6 @@ class ModelView(View, frozen=True):
     def is_certified(self) -> bool:
         """Whether a panel certified its promotion. Unlike `certified`, it works for older nodes."""
         return bool(self.certified) or self.certificate is not None
-
-    def get_certificate(self) -> Certificate | None:
-        """Return its certificate, or None if it has none or the certificate has been archived."""
-        return self.certificate or self.refilled_certificate
 
 
 class ModelsView(View, frozen=True):

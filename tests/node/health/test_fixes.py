@@ -12,7 +12,7 @@ import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.cluster.state.members import Reach
 from ringrift.present.problems import format_problem
-from ringrift.wire.fixes import RemoteAccess, resolve_fixes
+from ringrift.wire.fixes import RemoteAccess, resolve_fixes, summarize_fix
 from ringrift.wire.join import Place
 from ringrift.wire.problems.kinds import BACKUP_FAILED
 from ringrift.wire.views import FixStep, ProblemView
@@ -80,4 +80,10 @@ def test_problem_uses_the_cause_and_fix_reported_by_the_failing_loop(leader: str
     status = Monitor().run(20, reports={"n": report_failure("backup", failure)}, leader_id=leader)
     (problem,) = (each for each in status.problems if each.kind != "no_leader")
     assert (problem.kind, problem.because) == ("backup_failed", "not mounted")
-    assert shlex.split(problem.cure) == ["ringrift", "backup", "now", "--data", data_of("n")]
+    assert shlex.split(summarize_fix(problem)) == [
+        "ringrift",
+        "backup",
+        "now",
+        "--data",
+        data_of("n"),
+    ]

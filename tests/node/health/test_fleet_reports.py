@@ -9,6 +9,7 @@ from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.wire import reports as r
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.fleet import (
     MAX_INSTANCES,
     Finding,
@@ -70,7 +71,11 @@ def test_total_counts_each_instance_once_and_reports_unknown_costs():
 def test_finding_lasts_until_its_report_expires_or_is_replaced():
     monitor, report = Monitor(), FleetReport("providers", 60, findings=(NOT_JOINED,))
     (problem,) = monitor.run(reports={"a": received(report, age_s=59)}).problems
-    assert (problem.kind, problem.subject, problem.cure) == (NOT_JOINED.kind, "cluster", "Stop it.")
+    assert (problem.kind, problem.subject, summarize_fix(problem)) == (
+        NOT_JOINED.kind,
+        "cluster",
+        "Stop it.",
+    )
     assert not monitor.run(2, reports={"a": received(report, age_s=61)}).problems
     moved = {"a": received(report, age_s=30), "b": received(FleetReport("providers", 60))}
     assert not monitor.run(2, reports=moved).problems

@@ -113,5 +113,4 @@ def test_exit_codes_are_described() -> None:
 
 def test_planned_restart_is_recognized_from_older_sentinel() -> None:
     assert is_planned_restart(describe_exit_code(75))
-    assert is_planned_restart("asked to be started anew")
     assert not is_planned_restart(describe_exit_code(1))

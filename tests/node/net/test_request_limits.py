@@ -12,7 +12,7 @@ from ringrift.node.api.routes import build_app
 from ringrift.node.net import access
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.wire.certificates import Subject
-from ringrift.wire.http.requests import RequestError
+from ringrift.wire.http.requests import RequestError, parse_int_parameter
 from tests.support.cluster.state.admission import make_closed_cluster
 from tests.support.cluster.state.cluster import sha
 from tests.support.node.virtual_clock import VirtualClock
@@ -93,7 +93,7 @@ async def test_headers_on_local_and_remote_listeners(headers, statuses):
 @pytest.mark.parametrize("values", [["1", "1"], ["²"], ["x"], ["0"], ["10"]])
 def test_invalid_integer_parameter_is_rejected(values):
     with pytest.raises(RequestError) as raised:
-        access.parse_int_parameter(values, "limit", default=1, low=1, high=9)
+        parse_int_parameter(values, "limit", default=1, low=1, high=9)
     assert raised.value.status == 400
 
 

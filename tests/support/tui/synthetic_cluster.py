@@ -29,6 +29,7 @@ from ringrift.wire.games import (
     GameView,
 )
 from ringrift.wire.logs import LogLineView, LogsView
+from ringrift.wire.views import FixStep
 
 START = 1_764_000_000.0
 NAMES = ("anvil", "bellows", "crucible", "ember", "forge", "hammer", "kiln", "quench", "tongs")
@@ -327,7 +328,7 @@ class SyntheticCluster:
                 what=f"{self._configs[0]} training failed",
                 because=f"training #{FAILED_ITEM} failed 3 times: CUDA out of memory",
                 so="no new models are trained",
-                cure=f"ringrift work retry {FAILED_ITEM}",
+                fix=(FixStep("", shell=f"ringrift work retry {FAILED_ITEM}"),),
                 subject="work",
                 about=str(FAILED_ITEM),
                 since_s=11_520,
@@ -339,7 +340,7 @@ class SyntheticCluster:
                 what=f"{lost.name} is unreachable",
                 because="it stopped responding",
                 so="its work was requeued",
-                cure=f"Check that {lost.name} is running.",
+                fix=(FixStep("", shell=f"Check that {lost.name} is running."),),
                 subject="node",
                 about=lost.id,
                 since_s=360,

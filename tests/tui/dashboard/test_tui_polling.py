@@ -103,15 +103,6 @@ async def test_slow_search_does_not_hide_the_error_and_expiry_is_reported(cluste
         await connection.fetch_status(1)
 
 
-@pytest.mark.asyncio
-@pytest.mark.parametrize(("address", "may_act"), [(Path("node.sock"), True), ("http://x", False)])
-async def test_older_node_allows_actions_except_on_loopback(cluster, address, may_act):
-    client = FakeClient(cluster, address)
-    client.error = RefusedError("GET /access does not exist", 404)
-    access = await Connection(address, create_client=lambda _: client).fetch_access()
-    assert (access.actions, access.logs) == (may_act, False)
-
-
 @asynccontextmanager
 async def run_poller(client, clock):
     connection = Connection("fake", create_client=lambda _: client)

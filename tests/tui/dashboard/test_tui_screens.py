@@ -8,6 +8,7 @@ from ringrift.client import RefusedError
 from ringrift.tui.dashboard.screens import PAGES
 from ringrift.tui.draw.lines import measure
 from ringrift.wire.details import AccessView
+from ringrift.wire.fixes import summarize_fix
 from ringrift.wire.job import COMPILING, FETCH_UNIT
 from ringrift.wire.logs import LogLineView
 from ringrift.wire.views import ProgressView, SeedView
@@ -151,9 +152,9 @@ def test_smallest_overview_shows_the_cause_and_fix_of_the_selected_problem(clust
     screen = PureDashboard(cluster, size=(80, 24))
     problems = cluster.status().problems
     assert all(problem.what in screen.text for problem in problems)
-    assert problems[0].because in screen.text and problems[0].cure in screen.text
+    assert problems[0].because in screen.text and summarize_fix(problems[0]) in screen.text
     screen.press("j")
-    assert problems[1].because in screen.text and problems[1].cure in screen.text
+    assert problems[1].because in screen.text and summarize_fix(problems[1]) in screen.text
 
 
 def test_header_reports_failure_tolerance_and_quorum_loss(cluster):

@@ -1,6 +1,5 @@
 """Describe a model's verdict, certificate and endorsement for the HTTP API."""
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.cluster.state.models import Verdict
@@ -14,16 +13,13 @@ def add_verdict(view: ModelView, verdict: Verdict | None) -> ModelView:
         return view
     checks = convert(verdict.checks, tuple[CheckView, ...], from_attributes=True)
     certificate = verdict.certificate
-    members = () if certificate is None else certificate.evidence.terms.members
-    is_refilled = any(it.first_stage is not UNSET or it.predecessors is not UNSET for it in members)
     archived = verdict.archived
     return replace(
         view,
         verdict=VerdictView(
             verdict.decision, verdict.against, checks, str(verdict.reason), verdict.nodes or None
         ),
-        certificate=None if is_refilled else certificate,
-        refilled_certificate=certificate if is_refilled else None,
+        certificate=certificate,
         certified=certificate is not None or bool(archived and archived.approvals),
         endorsement=verdict.endorsement or None,
         archived=(

@@ -31,7 +31,7 @@ from ringrift.node.health.alerts.ledger import (
     clip_text,
 )
 from ringrift.node.membership.liveness import HEALTH_TIMEOUT_S
-from ringrift.wire.fixes import resolve_fixes
+from ringrift.wire.fixes import resolve_fixes, summarize_fix
 from ringrift.wire.problems import kinds
 from ringrift.wire.problems.model import identify
 from ringrift.wire.views import ProblemView, Severity, StatusView
@@ -248,27 +248,14 @@ def _index_problems(problems: Sequence[ProblemView], ledger: AlertLedger) -> dic
     """Return the most severe problem for each alert key, most severe first."""
     indexed: dict[str, ProblemView] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity != "problem"):
-        keys = _list_keys(problem)
-        open_keys = (key for key in keys if (alert := ledger.get(key)) and not alert.is_closed)
-        indexed.setdefault(next(open_keys, keys[0]), problem)
+        indexed.setdefault(_compute_key(problem), problem)
     return indexed
 
 
-def _list_keys(problem: ProblemView) -> list[str]:
-    """Return a problem's alert key, then the key that earlier releases give it.
-
-    An alert that is open under the earlier key keeps that key, so an upgrade does not resend it.
-    """
+def _compute_key(problem: ProblemView) -> str:
     if problem.kind in (kinds.QUORUM_LOST.code, kinds.NO_LEADER.code):
-        return [CONSENSUS_KEY]
-    if problem.loops or problem.kind == kinds.CLOCK_SKEW.code:
-        earlier = kinds.LOOP_FAILS.code, problem.about
-    else:
-        earlier = problem.kind, problem.about if problem.subject == "node" else problem.what
-    return [_hash_key(*identify(problem)), _hash_key(*earlier)]
-
-
-def _hash_key(kind: str, subject: str) -> str:
+        return CONSENSUS_KEY
+    kind, subject = identify(problem)
     return hashlib.sha256(f"{kind} {subject}".encode(errors="replace")).hexdigest()[:16]
 
 
@@ -298,7 +285,7 @@ def _summarize_fix(problem: ProblemView, status: StatusView) -> str:
     """Return as many whole steps as fit, because a truncated command is unsafe to paste."""
     for count in range(len(problem.fix), 0, -1):
         shortened = replace(status, problems=(replace(problem, fix=problem.fix[:count]),))
-        steps = "".join(each.cure for each in resolve_fixes(shortened).problems or ())
+        steps = "".join(map(summarize_fix, resolve_fixes(shortened).problems or ()))
         text = steps if count == len(problem.fix) else f"{steps} {SEE_HEALTH}"
         if len(text.encode(errors="replace")) <= MAX_DETAIL_BYTES:
             return clip_text(text, MAX_DETAIL_BYTES)

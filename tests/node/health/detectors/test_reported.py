@@ -84,12 +84,12 @@ def test_changing_text_does_not_restart_a_problem() -> None:
 def test_text_is_bounded_redacted_and_inert() -> None:
     text = "\x1b[2Jtoken rr1.abcdefgh\x07ijklmnopqrstuv\n" + "x" * 9_000
     step = FixStep(text, shell="untrusted", host=text)
-    sent = ProblemView("new_kind", "warning", text, text, text, cure=text, fix=(step,) * 9)
+    sent = ProblemView("new_kind", "warning", text, text, text, fix=(step,) * 9)
     (problem,) = detect(receive(sent))
     shown = [problem.what, problem.because, problem.so, *(it.text for it in problem.fix)]
     assert all(it.isprintable() and "rr1." not in it and "[REDACTED]" in it for it in shown)
     assert max(map(len, shown)) == r.MAX_PROBLEM_CHARS and len(problem.fix) == r.MAX_FIX_STEPS
-    assert (problem.kind, problem.cure, problem.fix[0].shell) == ("new_kind", "", "")
+    assert (problem.kind, problem.fix[0].shell) == ("new_kind", "")
 
 
 def test_path_that_is_not_utf8_can_be_reported() -> None:
