@@ -73,7 +73,6 @@ class PromotionSettings:
 
 
 DEFAULT_SETTINGS = PromotionSettings()
-Check = CheckView  # alias kept for backward compatibility
 
 
 class PromotionCheck(CheckView, frozen=True):

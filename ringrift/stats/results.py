@@ -22,7 +22,7 @@ from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.text import json_lines, open_text, read_text
 from ringrift.base.versions import explain_unreadable
 from ringrift.base.walking import walk_files
-from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
+from ringrift.base.writing import atomic_write, create_directory
 from ringrift.engine.config import Config
 from ringrift.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
 from ringrift.stats.scores import Score, build_histogram, check_diversity, confidence_interval
@@ -192,9 +192,6 @@ class MatchSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     early: bool
 
 
-RatingSummary = Rating
-
-
 class HeadToHeadSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Elo(a) - Elo(b), estimated only from valid fixed-length matches between the two."""
 
@@ -291,16 +288,6 @@ def _require_record(path: Path, line: bytes) -> None:
         json_decoder(RawMatch).decode(line)
     except (msgspec.MsgspecError, ValueError) as error:
         raise ResultsError(f"{path} ends with a truncated line. Remove its last line.") from error
-
-
-def append_raw(path: Path, match: RawMatch) -> None:
-    """Durably append a match. See `prepare_for_append` for the possible errors."""
-    prepare_for_append(path)
-    with path.open("ab") as file:
-        file.write(msgspec.json.encode(match) + b"\n")
-        file.flush()
-        fsync_descriptor(file.fileno())
-    fsync_path(path.parent)
 
 
 def read_raw(path: Path) -> list[RawMatch]:

@@ -30,7 +30,7 @@ from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
 from ringrift.ops.imports import games as import_games
 from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
-from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
+from ringrift.train.base.model_export import ExportMetadata
 from ringrift.train.data.archive.conversion import Converter
 from ringrift.train.data.shards import read_shard, write_shard
 from ringrift.train.network import initial_network
@@ -43,6 +43,7 @@ from tests.support.fake_node import FakeNode, fake_node
 from tests.support.paths import ROOT
 from tests.support.shards import invert_values
 from tests.support.train.legacy_games import PlayedGame, play_games, write_database, write_jsonl
+from tests.support.train.model_files import add_export_metadata
 
 LEARN = ROOT / "tests/released/learn"
 SHARD = sorted((LEARN / "shards").glob("*.shard"))[0]

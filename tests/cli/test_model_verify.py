@@ -9,10 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.consensus import Certificate, propose_promotion, vote_on_promotion
-from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
+from ringrift.train.base.model_export import ExportMetadata
 from ringrift.wire.views import MemberView
 from tests.support.cli import ringrift
 from tests.support.node.hashgraph.panel_trials import KEYS, Trial, make_terms
+from tests.support.train.model_files import add_export_metadata
 
 
 def build_weights(name: str) -> bytes:

@@ -18,9 +18,10 @@ from ringrift.ops.matches.store import load_parts, save_part
 from ringrift.ops.matches.summary import build_outcome, compute_score, find_stop, format_outcome
 from ringrift.ops.matches.workflow import MatchRequest, play_matches
 from ringrift.registry.registry import ModelRegistry
-from ringrift.stats.results import ResultsError, append_raw, read_raw, summarize
+from ringrift.stats.results import ResultsError, read_raw, summarize
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.match_details import GameEnding, MatchDetails, MoveTimes
+from tests.support.results import append_raw
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")
 

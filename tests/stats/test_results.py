@@ -12,7 +12,6 @@ from ringrift.stats.results import (
     RatedPlayer,
     RawMatch,
     ResultsError,
-    append_raw,
     build_raw_match,
     compare,
     read_folder,
@@ -23,6 +22,7 @@ from ringrift.stats.results import (
     write_summary,
 )
 from ringrift.wire.job import EvaluationDone
+from tests.support.results import append_raw
 
 SEARCH = {"simulations": 64, "considered": 16, "c_scale": 1.0}
 MODEL = RatedPlayer("hex8_2p", "ab" * 32, search_hash(SEARCH))

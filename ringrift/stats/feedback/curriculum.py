@@ -16,7 +16,6 @@ from ringrift.stats.feedback.quality import Gate
 
 MIN_WEIGHT = 0.3
 MAX_WEIGHT = 3.0
-_ALERT_FAILURES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,14 +33,6 @@ class CurriculumState:
     def multiplier(self) -> float:
         """The multiplier for the self-play share, from 0.3 to 3."""
         return clamp(self.weight * min(2.5, 1 + 0.2 * self.failures), MIN_WEIGHT, MAX_WEIGHT)
-
-    @property
-    def needs_attention(self) -> bool:
-        """Whether enough candidates were rejected to alert an operator.
-
-        Deprecated: unused, and kept only for compatibility.
-        """
-        return self.failures >= _ALERT_FAILURES
 
 
 def after_promotion(standing: CurriculumState) -> CurriculumState:

@@ -19,7 +19,7 @@ import zstandard
 
 from ringrift.base.bounded import GIB, MIB, read_bounded
 from ringrift.base.versions import explain_newer
-from ringrift.base.writing import PRIVATE, atomic_write, create_directory, fsync_path, pending_file
+from ringrift.base.writing import PRIVATE, atomic_write, create_directory, pending_file
 from ringrift.train.base.header import remove_export_entry
 
 MAX_ARTIFACT_BYTES = GIB
@@ -94,28 +94,6 @@ def read_artifact(
 def hash_in_name(path: Path) -> str | None:
     """Return the SHA-256 that a file is named after, if any."""
     return path.stem if re.fullmatch("[0-9a-f]{64}", path.stem) else None
-
-
-def check_artifact(path: Path, sha256: str) -> None:
-    """Stream a file and raise ArtifactError unless it matches `sha256`.
-
-    Deprecated: use `read_artifact`.
-    """
-    try:
-        with path.open("rb") as file:
-            found = hashlib.file_digest(file, "sha256").hexdigest()
-    except OSError as error:
-        raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
-    if found != sha256:
-        raise ArtifactError(f"{path} is damaged: expected SHA-256 {sha256}. Fetch it again.")
-
-
-def sync_directory(directory: Path) -> None:
-    """Flush a directory's entries to disk.
-
-    Deprecated: use `fsync_path`.
-    """
-    fsync_path(directory)
 
 
 Kind = Literal["shard", "carry"]

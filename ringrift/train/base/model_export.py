@@ -135,11 +135,6 @@ def stream_export(chunks: Iterable[bytes], metadata: ExportMetadata) -> Iterator
     yield from remaining
 
 
-def add_export_metadata(content: bytes, metadata: ExportMetadata) -> bytes:
-    """Return a model file's content with export metadata. Raises `HeaderError`."""
-    return b"".join(stream_export([content], metadata))
-
-
 def inspect_model_file(path: Path) -> ModelFile:
     """Read a model file's metadata and compute its hash, without loading the weights.
 

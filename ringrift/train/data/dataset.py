@@ -95,19 +95,6 @@ def surprise_weights(surprise: NDArray[np.float32]) -> NDArray[np.float32]:
     return (1 - SURPRISE_SHARE + SURPRISE_SHARE * excess).astype(np.float32)
 
 
-def rank_shares(ranking: NDArray[np.int8]) -> NDArray[np.float32]:
-    """Convert 1-based ranks [games, players] to distributions [games, seat, rank - 1].
-
-    If m seats tie at rank r, each gets probability 1/m for ranks r to r + m - 1.
-    """
-    players = ranking.shape[1]
-    rank = ranking.astype(np.int64)
-    tied: NDArray[np.int64] = (rank[:, :, None] == rank[:, None, :]).sum(axis=2)
-    place = np.arange(1, players + 1, dtype=np.int64)
-    held: NDArray[np.bool_] = (rank[:, :, None] <= place) & (place < (rank + tied)[:, :, None])
-    return (held / tied[:, :, None]).astype(np.float32)
-
-
 HOLDOUT_SHARE = 0.05
 
 

@@ -311,12 +311,6 @@ def has_export(directory: Path, config: Config, shard: LocalFile) -> bool:
     return False
 
 
-def read_export(path: Path, config: Config, shard_sha256: str) -> tuple[Dataset, str]:
-    """Return cached samples and their SHA-256. Raise DatasetError if stale or damaged."""
-    export = ExportFile(path, config, shard_sha256)
-    return export.read(), export.header.digest
-
-
 def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
     """Delete the exports in `directory` that do not belong to `shards`."""
     kept = {_format_export_name(shard) for shard in shards}

@@ -452,11 +452,6 @@ def read_metrics(path: Path) -> tuple[ShardQuality | None, GameStats | None]:
     return body.quality, body.stats
 
 
-def read_quality(path: Path) -> ShardQuality | None:
-    """Return only the quality metrics of `read_metrics`."""
-    return read_metrics(path)[0]
-
-
 def read_moves(path: Path, sha256: str) -> list[tuple[str, ...]]:
     """Return the moves of each game in a shard, without decoding its decisions.
 

@@ -16,13 +16,11 @@ import numpy as np
 from ringrift.base.bounded import MIB, open_bounded, too_large_error
 from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
-from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
+from ringrift.train.base.header import HeaderError, read_header
 from ringrift.train.data.archive.entries import open_decompressed
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard
 from ringrift.train.onnx.signature import explain_onnx_limits, is_onnx_name
 from ringrift.wire.archive import is_archive_run
-
-MOST_HEADER_BYTES = MAX_HEADER_BYTES  # alias kept for backward compatibility
 
 
 class ImportFileError(ValueError):

@@ -6,16 +6,14 @@ only the order of additions.
 """
 
 import os
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from ringrift.train.base.cuda import upload
@@ -79,15 +77,6 @@ class ProcessGroup:
         """Wait until all ranks reach this call."""
         if self.size > 1:
             processes.barrier()
-
-    def share_arrays(self, given: Mapping[str, NDArray[Any]] | None) -> dict[str, NDArray[Any]]:
-        """Share rank 0's arrays as read-only memory maps. Other ranks pass None."""
-        assert self.folder is not None
-        for name, array in (given or {}).items():
-            np.save(self.folder / name, array)
-        self.barrier()
-        files = self.folder.glob("*.npy")
-        return {file.stem: np.asarray(np.load(file, mmap_mode="r")) for file in files}
 
 
 def single_process_group() -> ProcessGroup:

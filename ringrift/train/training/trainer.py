@@ -21,7 +21,6 @@ from ringrift.train.base.artifacts import Artifact
 from ringrift.train.cpu.fused import is_small
 from ringrift.train.cpu.fused_training import can_fuse_training
 from ringrift.train.data.batches import BatchBuilder
-from ringrift.train.data.dataset import Dataset
 from ringrift.train.data.exports import export_missing
 from ringrift.train.data.sample_cache import prune_exports
 from ringrift.train.data.window import MappedWindow, open_window
@@ -133,17 +132,6 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         loss_spikes=run.loss_spikes,
         holdout_target_entropy=entropy,
     )
-
-
-def compute_validation_losses(
-    learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
-) -> tuple[float | None, ...]:
-    """Return the averaged model's loss per head on the samples indexed by `rows`.
-
-    The loss is None for a head that has no targets. The value head is compared with the games'
-    outcomes, because a model can predict its own search values without predicting the winner.
-    """
-    return _validate(learner, batches, rows, batch_size)[:-1]
 
 
 def _validate(
@@ -261,12 +249,6 @@ def _throttle(
             report(done, total)
 
     return report_if_due
-
-
-def describe_search_budget(data: Dataset) -> str:
-    """Summarize the dataset's mean search budgets for the model's metadata."""
-    searched = {"full": data.simulations[data.full], "cheap": data.simulations[~data.full]}
-    return _format_search_budget({name: (len(n), int(n.sum())) for name, n in searched.items()})
 
 
 def _format_search_budget(searches: Mapping[str, tuple[int, int]]) -> str:

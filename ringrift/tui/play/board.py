@@ -19,8 +19,6 @@ Line = list[Run]
 PLAIN = ""
 BOLD = "1"
 DIM = "2"
-UNDERLINE = "4"
-REVERSE = "7"
 _MAX_NON_COLOR_SGR = 9
 
 

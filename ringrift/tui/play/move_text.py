@@ -85,18 +85,6 @@ def match_moves(texts: list[str], typed: str) -> list[str]:
     return []
 
 
-def abbreviate_move(text: str) -> str:
-    """Abbreviate a move for the move list and history."""
-    first, *words = text.split(" ")
-    name, _ = _MOVE_SELECTORS.get(first, (first.removesuffix("_action").replace("_", " "), ()))
-    shown = [name]
-    for word in words:
-        cells = word.split(";")
-        many = f"{cells[0]}..{cells[-1]} ({len(cells)} cells)"
-        shown.append(many if len(cells) > 1 else word)
-    return " ".join(shown)
-
-
 def build_prompt(phase: str, pending: str, texts: list[str]) -> str:
     """Return the prompt for the seat to act."""
     kinds = [kind for kind, _ in groupby(text.split(" ")[0] for text in texts)]

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from itertools import count, groupby, takewhile
+from itertools import count, takewhile
 from pathlib import Path
 from typing import Literal
 
@@ -28,7 +28,7 @@ from ringrift.tui.play.advisors import (
     Advisor,
     Question,
 )
-from ringrift.tui.play.move_text import abbreviate_move, match_moves
+from ringrift.tui.play.move_text import match_moves
 from ringrift.tui.play.saved import SETTINGS_FIELD, Settings
 from ringrift.tui.play.seats import HUMAN, choose_baseline_move
 
@@ -498,15 +498,3 @@ def format_estimate(probabilities: tuple[float, ...]) -> str:
     """Format each seat's win probability for line mode."""
     seats = (f"seat {seat} {share:.0%}" for seat, share in enumerate(probabilities, 1))
     return f"Win estimate: {', '.join(seats)}"
-
-
-def format_turns(played: list[PlayedMove]) -> list[tuple[int, str]]:
-    """Return (seat, summary) for each turn, with forced moves in parentheses."""
-    turns: list[tuple[int, str]] = []
-    for (turn, seat), steps in groupby(played, key=lambda step: (step.turn, step.seat)):
-        words: list[str] = []
-        for forced, same in groupby(steps, key=lambda step: step.by == "forced"):
-            summary = ", ".join(abbreviate_move(step.text) for step in same)
-            words.append(f"({summary})" if forced else summary)
-        turns.append((seat, f"{turn}. {', '.join(words)}"))
-    return turns

@@ -91,9 +91,7 @@ def test_curriculum_weight_is_bounded(state: CurriculumState, part: float):
 def test_three_failures_escalate_and_promotion_resets_them():
     state = CurriculumState()
     for _ in range(3):
-        assert not state.needs_attention
         state = after_failure(state)
-    assert state.needs_attention
     assert state.multiplier == pytest.approx(1.6)
     assert after_promotion(state) == CurriculumState(1.1, 0)
 

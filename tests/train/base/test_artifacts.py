@@ -13,7 +13,6 @@ import pytest
 from ringrift.base.writing import fsync_path
 from ringrift.train.base.artifacts import (
     ArtifactError,
-    check_artifact,
     read_artifact,
     write_artifact,
 )
@@ -23,7 +22,6 @@ def test_artifact_is_named_by_content_hash(tmp_path: Path):
     file = write_artifact(tmp_path / "new" / "folder", "kind", lambda out: out.write(b"abc"))
     assert file.sha256 == hashlib.sha256(b"abc").hexdigest()
     assert file.path == tmp_path / "new" / "folder" / f"{file.sha256}.kind"
-    check_artifact(file.path, file.sha256)
     assert (file.bytes, read_artifact(file.path, file.sha256)) == (3, b"abc")
     assert list(file.path.parent.iterdir()) == [file.path]
 
@@ -43,11 +41,10 @@ def test_failed_write_leaves_no_file(tmp_path: Path):
 def test_corrupt_or_missing_artifact_is_rejected(tmp_path: Path):
     file = write_artifact(tmp_path, "kind", lambda out: out.write(b"abc"))
     file.path.write_bytes(b"abd")
-    for read in (read_artifact, check_artifact):
-        with pytest.raises(ArtifactError, match=r"is damaged: expected SHA-256"):
-            read(file.path, file.sha256)
-        with pytest.raises(ArtifactError, match=r"cannot be read \(No such file or directory\)"):
-            read(tmp_path / "absent", file.sha256)
+    with pytest.raises(ArtifactError, match=r"is damaged: expected SHA-256"):
+        read_artifact(file.path, file.sha256)
+    with pytest.raises(ArtifactError, match=r"cannot be read \(No such file or directory\)"):
+        read_artifact(tmp_path / "absent", file.sha256)
 
 
 @pytest.mark.parametrize(

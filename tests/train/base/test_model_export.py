@@ -12,7 +12,6 @@ from ringrift.train.base.header import EXPORT_KEY, HeaderError, read_architectur
 from ringrift.train.base.model_export import (
     Ancestor,
     ExportMetadata,
-    add_export_metadata,
     inspect_model_file,
     restore_original,
     stream_export,
@@ -21,6 +20,7 @@ from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
 from ringrift.wire.views import RatingView
 from tests.support.registry import CHAMPION, blob_path
+from tests.support.train.model_files import add_export_metadata
 
 
 def make_metadata(sha256: str, config: str = "hex8_2p", anchor: str = "a") -> ExportMetadata:

@@ -27,7 +27,6 @@ from ringrift.train.data.archive.sources import detect_format, read_entries
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.replay import Referee
 from ringrift.train.data.shards import read_shard, unpack_rows
-from ringrift.train.data.window import load_training_window
 from ringrift.wire.job import Weights
 from tests.support.train.legacy_games import (
     PlayedGame,
@@ -38,6 +37,7 @@ from tests.support.train.legacy_games import (
     write_database,
     write_jsonl,
 )
+from tests.support.train.windows import load_training_window
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,7 @@ from ringrift.train.data.dataset import (
     take_newest_games,
 )
 from ringrift.train.data.replay import Replayer
-from ringrift.train.data.sample_cache import export_path, load_or_export, prune_exports, read_export
+from ringrift.train.data.sample_cache import ExportFile, export_path, load_or_export, prune_exports
 from ringrift.train.data.shards import (
     DecisionRow,
     RecordError,
@@ -27,8 +27,8 @@ from ringrift.train.data.shards import (
     read_shard,
     write_shard,
 )
-from ringrift.train.data.window import TrainingWindow, load_training_window
 from ringrift.wire.job import Weights
+from tests.support.train.windows import TrainingWindow, load_training_window
 
 MakeShard = Callable[..., ShardFile]
 HEX8 = Config.parse("hex8_2p")
@@ -146,12 +146,12 @@ def test_stale_export_is_rejected(shards: list[ShardFile], tmp_path: Path, monke
     load_or_export(tmp_path, HEX8, shard, note=pytest.fail)
     path = export_path(tmp_path, shard)
     with pytest.raises(DatasetError, match="has shard "):
-        read_export(path, HEX8, "0" * 64)
+        ExportFile(path, HEX8, "0" * 64).read()
     with pytest.raises(DatasetError, match="has config hex8_2p, expected square8_2p"):
-        read_export(path, Config.parse("square8_2p"), shard.sha256)
+        ExportFile(path, Config.parse("square8_2p"), shard.sha256).read()
     monkeypatch.setattr(sample_cache, "VERSION", 9)
     with pytest.raises(DatasetError, match=r"has version \d+, expected 9"):
-        read_export(path, HEX8, shard.sha256)
+        ExportFile(path, HEX8, shard.sha256).read()
 
 
 def test_window_selects_newest_complete_games(shards: list[ShardFile], tmp_path: Path):

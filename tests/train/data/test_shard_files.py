@@ -21,7 +21,7 @@ from ringrift.train.data.shards import (
     RecordError,
     ShardHeader,
     measure_quality,
-    read_quality,
+    read_metrics,
     read_shard,
     write_shard,
 )
@@ -179,12 +179,12 @@ def test_shared_move_prefixes_count_as_repeated():
 def test_quality_is_stored_and_absent_in_old_shards(tmp_path: Path):
     first, games = small_shard()
     written = write_shard(tmp_path, first, games)
-    assert read_quality(written.path) == measure_quality(games)
+    assert read_metrics(written.path)[0] == measure_quality(games)
     for older in (ROOT / "tests/released/learn/shards").iterdir():
-        assert read_quality(older) is None
+        assert read_metrics(older)[0] is None
     written.path.write_bytes(b"no shard")
-    assert read_quality(written.path) is None
-    assert read_quality(tmp_path / "gone.shard") is None
+    assert read_metrics(written.path)[0] is None
+    assert read_metrics(tmp_path / "gone.shard")[0] is None
 
 
 @pytest.mark.extended

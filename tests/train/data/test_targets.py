@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from ringrift.train.data.dataset import (
     TD_LAMBDA_PER_ROUND,
     compute_td_targets,
-    rank_shares,
     surprise_weights,
     win_probabilities,
 )
@@ -70,12 +69,3 @@ def test_surprise_outlier_is_clipped():
     found = surprise_weights(np.array([100.0] + [0.1] * 999, np.float32))
     assert np.mean(found) == pytest.approx(1)
     assert 4 < max(found) < 10
-
-
-def test_tied_seats_share_ranks():
-    shares = rank_shares(np.array([[2, 1, 3, 4], [1, 2, 2, 2], [3, 1, 3, 2]], np.int8))
-    np.testing.assert_array_equal(shares[0], np.eye(4)[[1, 0, 2, 3]])
-    np.testing.assert_allclose(shares[1], [[1, 0, 0, 0]] + 3 * [[0, 1 / 3, 1 / 3, 1 / 3]])
-    np.testing.assert_allclose(shares[2][[0, 2]], 2 * [[0, 0, 0.5, 0.5]])
-    np.testing.assert_allclose(shares.sum(axis=2), 1)
-    np.testing.assert_allclose(shares.sum(axis=1), 1)

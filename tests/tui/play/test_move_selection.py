@@ -7,7 +7,7 @@ import pytest
 from ringrift.engine.config import CONFIGS
 from ringrift.tui.draw.lines import Link
 from ringrift.tui.play.controller import Controller
-from ringrift.tui.play.move_text import abbreviate_move, build_prompt, match_moves
+from ringrift.tui.play.move_text import build_prompt, match_moves
 from ringrift.tui.play.session import Session
 from tests.support.play import (
     BOARDS,
@@ -150,11 +150,6 @@ def test_selected_stack_can_be_changed() -> None:
 )
 def test_prompt_matches_the_phase(phase: str, pending: str, texts: list[str], prompt: str) -> None:
     assert build_prompt(phase, pending, texts) == prompt
-
-
-def test_long_moves_are_abbreviated() -> None:
-    assert abbreviate_move("choose_territory_option 0,0;0,1;1,0") == "territory 0,0..1,0 (3 cells)"
-    assert abbreviate_move("no_line_action") == "no line"
 
 
 def list_decisions(config: str) -> list[Session]:
