@@ -32,6 +32,13 @@ PLANTED = [
     ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),
     ("node/raft/timing.py", "import trio", "decision logic is pure"),
     ("node/net/planted.py", "import ringrift.node.node", "node is layered"),
+    ("settings/planted.py", "import torch", "settings and statistics load no heavy library"),
+    ("stats/planted.py", "import ringrift.cluster", "statistics know nothing about the cluster"),
+    ("serve/planted.py", "import ringrift.node", "deployment, the move server and the terminal"),
+    ("train/lookahead/planted.py", "import torch", "lookahead features need no PyTorch"),
+    ("train/network/planted.py", "import ringrift.engine.compiler.jit", "networks are PyTorch"),
+    ("registry/planted.py", "import ringrift.sim", "only the sim command imports the simulator"),
+    ("cli/planted.py", "import textual", "only tui imports Textual"),
     ("node/planted.py", "import torch", "the node process imports neither torch nor numba"),
 ]
 

@@ -156,3 +156,8 @@ def test_baseline_names_include_their_version() -> None:
     assert baselines.RANDOM_NAME == "random-1"
     assert heuristic.HEURISTIC_NAME == "heuristic-1"
     assert (heuristic.TURN_NAME, heuristic.REPLY_NAME) == ("heuristic-2", "heuristic-3")
+
+
+def test_no_cache_key_covers_the_pytorch_layers() -> None:
+    covered = {each for key, callees in jit.KERNEL_PACKAGES.items() for each in (key, *callees)}
+    assert "network" not in {folder.name for folder in covered}
