@@ -43,11 +43,12 @@ integration: $(VENV)/.dev  ## run the tests that use network namespaces and real
 	@sh tests/integration/install.sh
 	@$(BIN)/python -m pytest tests/integration $(ARGS)
 
-lint: $(VENV)/.dev  ## check formatting, lint rules, types and import layers
+lint: $(VENV)/.dev  ## check formatting, lint rules, types, import layers and documented names
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/ruff check --config tools/base_layer.toml ringrift
 	$(BIN)/python -m tools.generate_client --check
+	$(BIN)/python -m tools.documented_names
 	$(BIN)/basedpyright
 	$(BIN)/lint-imports
 
