@@ -1,13 +1,15 @@
 """Imported games and models: deduplication, evaluation and use in training."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.pipeline.training.training_jobs import schedule_training
 from ringrift.cluster.state import commands as c
+from ringrift.cluster.state import formats
 from ringrift.cluster.state.formats import IMPORTS, require
-from ringrift.cluster.state.models import Imported, Verdict
+from ringrift.cluster.state.models import Imported, Model, Verdict
 from ringrift.cluster.state.results import Done, Refused
 from ringrift.cluster.state.snapshot import Loader
 from ringrift.cluster.state.state import ClusterState
@@ -45,6 +47,19 @@ def import_model(
         config=CONFIG, model=sha(number), bytes=7, parent=parent, state=state, source="gpu-3",
         by="n",
     )  # fmt: skip
+
+
+def test_earlier_games_are_stored_and_need_their_format() -> None:
+    command = msgspec.structs.replace(import_model(1), earlier_games=5000)
+    with pytest.raises(formats.CommandError):
+        formats.require(command, formats.CONTINUED_MODELS - 1)
+    ledger = Ledger.bootstrap()
+    ledger.do(command)
+    ledger.do(import_model(2))
+    stored = formats.encode(ledger.state.models.rows[sha(1)])
+    continued = msgspec.msgpack.decode(stored, type=Model)
+    assert (continued.imported.earlier_games, continued.is_seed) == (5000, False)
+    assert ledger.state.models.rows[sha(2)].is_seed
 
 
 def reason(ledger: Ledger, command: c.Command) -> str:
