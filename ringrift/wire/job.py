@@ -6,7 +6,7 @@ with SIGTERM, the job reports its partial results and stops. The last line is `F
 `Failed`. A process that exits without either has crashed.
 """
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -174,7 +174,7 @@ class Recipe(msgspec.Struct, frozen=True):
     version: str
     games: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
     learning_rate: float
-    settings: dict[str, object]
+    settings: dict[str, Any]
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

@@ -18,10 +18,9 @@ from ringrift.base.errors import UserError
 from ringrift.base.writing import atomic_write, create_directory
 from ringrift.cluster.pipeline.cluster.tracks import list_training_items
 from ringrift.cluster.pipeline.shared import effective_section
-from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import Item
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
+from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, Bootstrap, bootstrap
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
@@ -35,6 +34,7 @@ from ringrift.ops.learn.stopping import LastTraining, is_budget_used
 from ringrift.ops.learn.usage import UsageMeter
 from ringrift.settings.directory import NodePaths
 from ringrift.settings.schema import Settings
+from ringrift.wire.job import JobLine
 
 POLL_INTERVAL_S = 0.25
 SAVE_INTERVAL_S = 2.0
@@ -118,24 +118,22 @@ class Runner:
         base = await bootstrap(options, stack, self.clock)
         self.record.completed = None
         meter = UsageMeter(self.record, self.clock)
-        node = Node(
-            base,
-            lambda workspace: replace(
-                workspace,
-                on_job_line=lambda item, line: meter.observe(item.id, line),
-                run_id=lambda item: self._derive_run_id(base.replica.state, item),
-            ),
-        )
+
+        def observe(item: Item, line: JobLine) -> None:
+            meter.observe(item.id, line)
+
+        run_id = partial(self._derive_run_id, base)
+        node = Node(base, partial(replace, on_job_line=observe, run_id=run_id))
         await node.run(partial(self._watch, node, meter))
         self._copy_new_models(node)
         self.directory.save(self.record)
         await self.on_poll(node)
 
-    def _derive_run_id(self, state: ClusterState, item: Item | None) -> str:
+    def _derive_run_id(self, base: Bootstrap, item: Item | None) -> str:
         """Derive a job's run ID from the seed. Self-play IDs also hash the unique claim index."""
         record = self.record
         if item is not None and item.kind != "selfplay":
-            generation = state.configs.rows[item.config].generation
+            generation = base.replica.state.configs.rows[item.config].generation
             return _hash_run_id(item.kind, record.seed, generation, item.attempts)
         claim = 0 if item is None or item.claim is None else item.claim.index
         return _hash_run_id(

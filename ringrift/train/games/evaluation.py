@@ -73,9 +73,12 @@ def run_evaluation(
         ValueError: A model or baseline is invalid, or too few openings were found.
     """
     started = world.clock()
-    load = networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
+
+    def load_locally(weights: Weights, _slots: int) -> SearchEvaluator:
+        return _load_local_evaluator(job, weights, "auto")
+
     with ExitStack() as stack:
-        arena = _Arena(job, world, load, stack)
+        arena = _Arena(job, world, networks or load_locally, stack)
         if job.games:
             listed = arena.play_listed_games()
             return Finished(result=listed, partial=listed is None)

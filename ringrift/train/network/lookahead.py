@@ -120,4 +120,5 @@ def _is_tracing() -> bool:
     # `torch.compile` leaves its graph for the search, and is therefore correct.
     if torch.compiler.is_dynamo_compiling() and not torch.compiler.is_exporting():
         return False
-    return torch.jit.is_tracing() or torch.compiler.is_exporting() or get_proxy_mode() is not None
+    is_jit = torch.jit.is_tracing()  # pyright: ignore[reportPrivateImportUsage]
+    return is_jit or torch.compiler.is_exporting() or get_proxy_mode() is not None
