@@ -81,6 +81,7 @@ def test_invalid_input_exits_2_with_one_line(
 ) -> None:
     run = folder / "hex8_2p"
     _run("summarize", str(run))
+    capsys.readouterr()
     if damage == "no summary":
         (run / "summary.json").unlink()
     elif damage == "no matches":

@@ -1,11 +1,14 @@
-"""Weaken a built-in model by a chosen amount."""
+"""Write weakened and invalid models."""
 
 from pathlib import Path
 
+import msgspec
 import torch
+from safetensors.torch import save
 
 from ringrift.builtin import get_model_path
 from ringrift.engine.config import Config
+from ringrift.train.base.artifacts import write_artifact
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 
 
@@ -18,6 +21,12 @@ def save_model(directory: Path, config: Config, network):
         budget="",
     )
     return save_weights(directory, network, info)
+
+
+def save_unchecked(directory: Path, network, info: WeightsInfo):
+    """Write a model file, even one that `save_weights` would refuse to write."""
+    content = save(network.state_dict(), {"ringrift": msgspec.json.encode(info).decode()})
+    return write_artifact(directory, "safetensors", lambda out: out.write(content))
 
 
 def save_damaged_model(directory: Path, config: Config, noise: float, seed: int = 0):

@@ -10,6 +10,7 @@ from safetensors.torch import save
 from ringrift.engine.config import Config
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
+from tests.support.train.damaged_models import save_unchecked
 
 HEX8 = Config.parse("hex8_2p")
 
@@ -59,21 +60,21 @@ def test_wrong_config_or_encoding_is_rejected(
     tmp_path: Path, config: str, changes: dict[str, object], expected: str
 ):
     net = make_network()
-    file = save_weights(tmp_path, net, make_info(net, **changes))
+    file = save_unchecked(tmp_path, net, make_info(net, **changes))
     with pytest.raises(WeightsError, match=expected):
         load_weights(file.path, Config.parse(config))
 
 
 def test_wrong_input_shape_is_rejected(tmp_path: Path):
     other = initial_network(Config.parse("square8_2p"), seed=1, blocks=1, channels=16)
-    file = save_weights(tmp_path, other, make_info(other))
+    file = save_unchecked(tmp_path, other, make_info(other))
     with pytest.raises(WeightsError, match="shape for hex8_2p"):
         load_weights(file.path, HEX8)
 
 
 def test_wrong_tensor_shape_is_rejected(tmp_path: Path):
     wide = initial_network(HEX8, seed=1, blocks=1, channels=32)
-    file = save_weights(tmp_path, wide, make_info(make_network()))
+    file = save_unchecked(tmp_path, wide, make_info(make_network()))
     with pytest.raises(WeightsError, match=r"is float32.*, expected float32"):
         load_weights(file.path, HEX8)
 
@@ -83,17 +84,17 @@ def test_missing_or_unexpected_tensor_is_named_in_the_error(tmp_path: Path):
         make_network(),
         initial_network(HEX8, 1, blocks=1, channels=16, eliminations=True),
     )
-    less = save_weights(tmp_path, plain, make_info(with_head))
+    less = save_unchecked(tmp_path, plain, make_info(with_head))
     with pytest.raises(WeightsError, match=r"auxiliary\.eliminations\.bias is missing"):
         load_weights(less.path, HEX8)
-    more = save_weights(tmp_path, with_head, make_info(plain))
+    more = save_unchecked(tmp_path, with_head, make_info(plain))
     with pytest.raises(WeightsError, match=r"auxiliary\.eliminations\.bias is unexpected"):
         load_weights(more.path, HEX8)
 
 
 def test_wrong_dtype_is_rejected(tmp_path: Path):
     net = make_network()
-    file = save_weights(tmp_path, make_network().half(), make_info(net))
+    file = save_unchecked(tmp_path, make_network().half(), make_info(net))
     with pytest.raises(WeightsError, match=r"is float16.*, expected float32"):
         load_weights(file.path, HEX8)
 
@@ -113,7 +114,7 @@ def test_non_finite_weights_are_rejected(tmp_path: Path):
     net = make_network()
     with torch.no_grad():
         net.value.wins.bias[0] = float("nan")
-    file = save_weights(tmp_path, net, make_info(net))
+    file = save_unchecked(tmp_path, net, make_info(net))
     with pytest.raises(WeightsError, match="NaN"):
         load_weights(file.path, HEX8)
 

@@ -10,7 +10,7 @@ from safetensors.numpy import save
 
 from ringrift.engine.config import Config
 from ringrift.train.data.shards import read_shard, write_shard
-from ringrift.train.network.weights import load_weights, save_weights
+from ringrift.train.network.weights import load_weights
 from ringrift.train.runner.importer import (
     ImportedModel,
     ImportedOptimizer,
@@ -20,6 +20,7 @@ from ringrift.train.runner.importer import (
     order_for_import,
 )
 from tests.support.paths import ROOT
+from tests.support.train.damaged_models import save_unchecked
 
 LEARN = ROOT / "tests/released/learn"
 SHARDS = sorted((LEARN / "shards").glob("*.shard"))
@@ -98,7 +99,7 @@ def test_directory_is_rejected() -> None:
 
 def test_model_with_old_encoding_is_rejected(tmp_path: Path) -> None:
     info, network = load_weights(find_released_file(f"models/{FIRST}*"), Config.parse("hex8_2p"))
-    old = save_weights(tmp_path, network, replace(info, encoding=1))
+    old = save_unchecked(tmp_path, network, replace(info, encoding=1))
     with pytest.raises(ImportFileError, match=r"encoding version 1"):
         inspect_file(old.path)
 

@@ -15,7 +15,7 @@ from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import seal
 from ringrift.train.data.shards import VERSION, read_shard, write_shard
 from ringrift.train.network import initial_network
-from ringrift.train.network.weights import load_state, load_weights, save_state, save_weights
+from ringrift.train.network.weights import load_state, load_weights, save_state
 from ringrift.train.runner.importer import (
     ImportFileError,
     check_optimizer,
@@ -24,6 +24,7 @@ from ringrift.train.runner.importer import (
 )
 from ringrift.train.training.validation import check_model
 from tests.support.paths import ROOT
+from tests.support.train.damaged_models import save_unchecked
 
 LEARN = ROOT / "tests/released/learn"
 SHARD = min(LEARN.glob("shards/*"))
@@ -36,7 +37,7 @@ def model_filled_with(value: float, suffix: str, folder: Path) -> Path:
     for name, tensor in network.state_dict().items():
         if name.endswith(suffix):
             tensor.fill_(value)
-    return save_weights(folder, network, info).path
+    return save_unchecked(folder, network, info).path
 
 
 @pytest.mark.parametrize(("value", "suffix"), [(1e30, "weight"), (1e7, "bias"), (-1, "_var")])
@@ -72,7 +73,7 @@ def test_huge_declared_architecture_is_not_allocated(tmp_path):
     info, network = load_weights(MODEL, HEX8)
     huge = replace(info, architecture=replace(info.architecture, blocks=2, channels=2048))
     with pytest.raises(ImportFileError, match="too small"):
-        inspect_file(save_weights(tmp_path, network, huge).path)
+        inspect_file(save_unchecked(tmp_path, network, huge).path)
 
 
 def test_flipped_bit_in_a_file_named_by_its_hash_is_detected(tmp_path):
