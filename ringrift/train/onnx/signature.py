@@ -4,6 +4,7 @@ The name of the lookahead input includes its version, so a graph needs no metada
 given features that it was not trained with.
 """
 
+from pathlib import Path
 from typing import Final
 
 ONNX_SUFFIX: Final = ".onnx"
@@ -15,9 +16,9 @@ WINS: Final = "wins"
 RANKS: Final = "ranks"
 
 
-def is_onnx_name(name: str) -> bool:
+def is_onnx_name(name: str | Path) -> bool:
     """Return whether a file name has the suffix of an ONNX model."""
-    return name.lower().endswith(ONNX_SUFFIX)
+    return str(name).lower().endswith(ONNX_SUFFIX)
 
 
 def explain_onnx_limits(name: object) -> str:
