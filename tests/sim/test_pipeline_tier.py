@@ -46,8 +46,7 @@ def test_cluster_promotes_despite_a_faulty_worker(scenario, consensus, first_for
     result = run_plan(seed, plan)
     assert result.violation is None
     assert result.coverage.events["certified"] >= 1
-    # Every log starts in format 1.
-    assert result.coverage.applied["RaiseFormat"] == len({first_format, NEWEST} - {1})
+    assert result.coverage.applied["RaiseFormat"] == NEWEST - first_format
 
 
 @pytest.mark.extended

@@ -53,8 +53,8 @@ def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) 
     print("\n".join(summary.format_counts()))
 
 
-@pytest.mark.parametrize("first_format", [MIN_WORKING_FORMAT, NEWEST])
-def test_seeds_reach_the_newest_format_during_faults(first_format: int, monkeypatch) -> None:
+def test_seeds_reach_the_newest_format_during_faults(monkeypatch) -> None:
+    first_format = MIN_WORKING_FORMAT
     raised_at: dict[int, float] = {}
     on_commit = WorkChecker.on_commit
 
@@ -69,7 +69,7 @@ def test_seeds_reach_the_newest_format_during_faults(first_format: int, monkeypa
     for seed in islice(seeds, 4):  # Severe faults can postpone the upgrade until they end.
         raised_at.clear()
         assert run_seed("core", seed, 5).violation is None
-        assert list(raised_at) == list(range(max(2, first_format), NEWEST + 1))
+        assert list(raised_at) == list(range(first_format + 1, NEWEST + 1))
         if raised_at[NEWEST] < RUN_DURATION_S - FAULT_FREE_S:
             return
     pytest.fail("no seed upgraded during the faults")

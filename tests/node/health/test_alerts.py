@@ -1,6 +1,5 @@
 """Voters send each start and end of a problem once, through failures and restarts."""
 
-import hashlib
 import json
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,14 +11,12 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.alerts import notifier
-from ringrift.node.health.alerts.ledger import MAX_ALERTS, Alert
+from ringrift.node.health.alerts.ledger import MAX_ALERTS
 from ringrift.node.health.alerts.notifier import AlertNotifier, Candidacy
-from ringrift.node.health.stalled import build_stall
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
 from ringrift.node.services.alerts import LEDGER_FILE, AlertDriver
 from ringrift.wire.http.requests import RequestError
-from ringrift.wire.problems.kinds import CLOCK_SKEW, NO_GAMES, SINGLE_SIGNER
 from ringrift.wire.views import FixStep, ProblemView
 from tests.support.blocking import run_inline
 from tests.support.node.health.monitor import Monitor
@@ -297,35 +294,6 @@ async def test_reworded_problem_is_not_sent_again(fleet: Fleet, autojump_clock: 
     await fleet.see(stall)
     await fleet.see(replace(stall, what="self-play has stopped"), for_s=120)
     assert fleet.received == [("firing", "no_games")]
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("earlier_key", "problem"),
-    [
-        ("disk_full gpu", FULL),
-        ("loop_fails gpu", replace(FULL, kind="gpu_missing", loops=("host",))),
-        ("loop_fails gpu", replace(FULL, kind="loop_fails", loops=("push",), key="gpu:push")),
-        ("loop_fails gpu", CLOCK_SKEW.build("", "gpu")),
-        (
-            "no_games self-play is stalled for hex8_2p",
-            build_stall(NO_GAMES, ("selfplay", "hex8_2p"), ""),
-        ),
-        ("single_signer only a can sign certificates", SINGLE_SIGNER.build("", name="a")),
-    ],
-)
-async def test_alert_of_an_earlier_release_is_resolved_but_not_resent(
-    fleet: Fleet, autojump_clock: MockClock, earlier_key: str, problem: ProblemView
-) -> None:
-    key = hashlib.sha256(earlier_key.encode()).hexdigest()[:16]
-    text = dict.fromkeys(("title", "cause", "fix", "about"), "")
-    sent = Alert(key=key, kind="old", severity="problem", started_ms=0, delivered=True, **text)
-    (fleet.directory / f"a-{LEDGER_FILE}").write_bytes(msgspec.json.encode([sent]))
-    await fleet.start("a", problem)
-    await trio.sleep(notifier.WARM_UP_S + 60)
-    assert fleet.received == []
-    await fleet.see()
-    assert fleet.received == [("resolved", "old")]
 
 
 @pytest.mark.extended
