@@ -1,24 +1,26 @@
-"""Measure each preset's CPU time per served move, relative to `scout`, for `SERVING_COSTS`.
+"""Measure each preset's CPU time per simulation, relative to `scout`, for `SERVING_COSTS`.
 
     python -m benchmarks.serving_costs [CONFIG ...] [--positions 20]
 
-An untrained model of each preset searches the same positions in turn, with the budget of an
-equal-time test.
+Each preset searches the same positions in turn. A size of `scout` copies the built-in model, so it
+visits the same leaves, whose lookahead costs the same. The other presets are untrained.
 """
 
 import argparse
 import random
-import tempfile
 import time
-from pathlib import Path
+from hashlib import sha256
 
 import torch
 
-from ringrift import Game, Model, builtin, load_model
+from ringrift import Game, builtin, load_model
 from ringrift.engine.config import Config
+from ringrift.engine.state import tables_for
 from ringrift.player.first_turn import is_first_turn
-from ringrift.train.network import initial_network
-from ringrift.train.network.weights import WeightsInfo, save_weights
+from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.search.search import Budget, Search
+from ringrift.train.training.new_networks import create_network
+from ringrift.wire.job import TrainingJob, Weights
 from ringrift.wire.presets import (
     LOOKAHEAD_PRESETS,
     LOOKAHEAD_TRUNKS,
@@ -29,14 +31,23 @@ from ringrift.wire.presets import (
 SIMULATIONS = 256
 
 
-def create_model(config: Config, preset: str, directory: Path) -> Model:
-    has_lookahead = preset in LOOKAHEAD_PRESETS or preset in LOOKAHEAD_TRUNKS
-    options = {"outlook": True, "lookahead_version": 2} if has_lookahead else {}
-    network = initial_network(config, 0, preset, **options)
-    info = WeightsInfo(
-        config=config.name, architecture=network.architecture, parent=None, run_id="0" * 32
+def create_search(config: Config, preset: str) -> Search:
+    path = builtin.get_model_path(config.name)
+    job = TrainingJob(
+        config.name,
+        "0" * 32,
+        out_dir=".",
+        shards=(),
+        new_rows=0,
+        preset=preset,
+        lookahead=preset in LOOKAHEAD_PRESETS or preset in LOOKAHEAD_TRUNKS,
+        lookahead_version=2,
+        teacher=Weights(sha256(path.read_bytes()).hexdigest(), str(path)),
     )
-    return load_model(save_weights(directory, network, info).path)
+    network, imitated = create_network(job, config)
+    assert imitated is None or preset not in LOOKAHEAD_PRESETS, f"cannot copy into {preset}"
+    evaluator = Evaluator(network.eval(), "auto", "cpu")
+    return Search(tables_for(config), evaluator, slots=1, simulations=SIMULATIONS)
 
 
 def sample_positions(config: Config, count: int) -> list[Game]:
@@ -54,16 +65,26 @@ def sample_positions(config: Config, count: int) -> list[Game]:
     return positions
 
 
-def measure_costs(models: dict[str, Model], positions: list[Game]) -> dict[str, float]:
-    seconds = dict.fromkeys(models, 0.0)
-    for model in models.values():
-        model.best_move(positions[0], simulations=SIMULATIONS)
-    for position in positions:
-        for preset, model in models.items():
-            started = time.process_time()
-            model.best_move(position, simulations=SIMULATIONS)
-            seconds[preset] += time.process_time() - started
-    return {preset: it / seconds["scout"] for preset, it in seconds.items()}
+def time_search(search: Search, position: Game) -> float:
+    started = time.process_time()
+    search.begin(0, position.row, Budget(SIMULATIONS, SIMULATIONS, "best-first"), None)
+    while not search.step():
+        pass
+    search.result(0)
+    return time.process_time() - started
+
+
+def measure_costs(searches: dict[str, Search], positions: list[Game]) -> dict[str, float]:
+    warm_up, *timed = positions
+    for search in searches.values():
+        time_search(search, warm_up)
+        search.simulations = 0
+    seconds = dict.fromkeys(searches, 0.0)
+    for position in timed:
+        for preset, search in searches.items():
+            seconds[preset] += time_search(search, position)
+    costs = {preset: seconds[preset] / it.simulations for preset, it in searches.items()}
+    return {preset: cost / costs["scout"] for preset, cost in costs.items()}
 
 
 def main() -> None:
@@ -73,9 +94,8 @@ def main() -> None:
     options = parser.parse_args()
     torch.set_num_threads(1)
     for config in map(Config.parse, options.configs):
-        with tempfile.TemporaryDirectory() as directory:
-            models = {it: create_model(config, it, Path(directory)) for it in SERVABLE_PRESETS}
-            costs = measure_costs(models, sample_positions(config, options.positions))
+        searches = {preset: create_search(config, preset) for preset in SERVABLE_PRESETS}
+        costs = measure_costs(searches, sample_positions(config, 1 + options.positions))
         for preset, cost in costs.items():
             charged = SERVING_COSTS[config.board][preset]
             print(f"{config.name} {preset}: {cost:.2f}, charged as {charged:g}", flush=True)

@@ -51,10 +51,10 @@ SERVABLE_PRESETS: Final[tuple[Preset, ...]] = (*GROWTH_STEPS, "tiny", "tiny64", 
 SERVING_COSTS: Final[dict[str, dict[Preset | None, float]]] = {
     board: dict(zip(SERVABLE_PRESETS, costs, strict=True))
     for board, costs in {
-        "hex8": (1.0, 1.45, 2.0, 2.8, 2.05, 2.9, 17.5),
-        "square8": (1.0, 1.15, 1.3, 1.95, 0.9, 1.3, 7.4),
-        "square19": (1.0, 1.2, 1.6, 2.35, 1.45, 2.8, 7.7),
-        "hexagonal": (1.0, 1.15, 1.5, 2.15, 1.4, 1.9, 5.85),
+        "hex8": (1.0, 1.15, 1.45, 1.85, 2.3, 2.85, 9.5),
+        "square8": (1.0, 1.15, 1.55, 2.05, 2.25, 2.9, 9.1),
+        "square19": (1.0, 1.35, 2.1, 3.15, 2.95, 4.3, 12.6),
+        "hexagonal": (1.0, 1.25, 1.85, 2.6, 2.2, 3.3, 10.4),
     }.items()
 }
 """The CPU time of an unbatched simulation relative to `scout`, from `benchmarks.serving_costs`.

@@ -194,7 +194,7 @@ def test_win_at_equal_time_does_not_replace_a_gpu_champion(fast_champion):
     models = cluster.train()
     reject(cluster.ledger, models["gpu"])
     played = [work for _ in range(3) for work in play_round(cluster, wins=True)]
-    assert [it.simulations for it in played if it.opponent == champion] == [EqualTime(140, 8)]
+    assert [it.simulations for it in played if it.opponent == champion] == [EqualTime(76, 8)]
     assert (cluster.row.champion, cluster.row.cpu_champion) == (champion, models[""])
     assert not cluster.state.models.with_verdict(CONFIG, None)
 

@@ -188,7 +188,7 @@ def list_budgets(cluster, candidate):
 
 @pytest.mark.parametrize(
     ("network", "expected"),
-    [("scout", 32), ("scout64", EqualTime(11, 32)), ("v2", EqualTime(8, 140))],
+    [("scout", 32), ("scout64", EqualTime(17, 32)), ("v2", EqualTime(8, 76))],
 )
 def test_other_architecture_must_beat_a_small_champion_in_equal_time(network, expected):
     cluster = Cluster()
@@ -215,7 +215,7 @@ def test_faster_candidate_gets_the_larger_budget():
     cluster.settings = replace(cluster.settings, network="scout")
     candidate = cluster.train()[""]
     evaluate(cluster, beaten=())
-    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(32, 11)}
+    assert list_budgets(cluster, candidate) == {cluster.row.champion: EqualTime(32, 17)}
 
 
 def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
@@ -234,11 +234,11 @@ def test_fast_gpu_model_challenges_the_cpu_champion_once_per_promotion():
     first, budgets = test_next(scout)
     assert budgets == {scout: 32}
     assert (cluster.row.champion, get_cpu_champion(cluster)) == (first, scout)
-    assert test_next()[1] == {scout: EqualTime(8, 140)}
+    assert test_next()[1] == {scout: EqualTime(8, 76)}
     second, budgets = test_next(first)
     assert budgets == {first: 32}
     third, budgets = test_next(scout, second)
-    assert budgets == {scout: EqualTime(8, 140), second: 32}
+    assert budgets == {scout: EqualTime(8, 76), second: 32}
     assert cluster.row.champion == get_cpu_champion(cluster) == third
     fourth, _ = test_next(third)
     assert cluster.row.champion == get_cpu_champion(cluster) == fourth
