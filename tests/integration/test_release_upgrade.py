@@ -10,7 +10,7 @@ import pytest
 
 from ringrift import __version__
 from ringrift.client import Client
-from ringrift.cluster.state.formats import NEWEST
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT, NEWEST
 from tests.support.integration.fleet_checks import (
     JOB_TIMEOUT_S,
     VOTERS,
@@ -45,9 +45,7 @@ class Release(NamedTuple):
     format: int
 
 
-FIRST_FLEET_FORMAT = 14
-FIRST_CURVE_FORMAT = 17
-UPGRADES = [Release(*each) for each in RELEASES.items() if FIRST_FLEET_FORMAT <= each[1] < NEWEST]
+UPGRADES = [Release(*each) for each in RELEASES.items() if MIN_WORKING_FORMAT <= each[1] < NEWEST]
 
 
 @pytest.fixture
@@ -101,9 +99,7 @@ def check_training_continues(servers: Servers, release: Release, old_wheel: Path
     first = servers["voter1"]
     wait_for_new_model(first)
     champions = wait_for("a champion", lambda: find_promoted_models(first), JOB_TIMEOUT_S)
-    curve = set()
-    if release.format >= FIRST_CURVE_FORMAT:
-        curve = wait_for("a rated model", lambda: read_curve(first), JOB_TIMEOUT_S)
+    curve = wait_for("a rated model", lambda: read_curve(first), JOB_TIMEOUT_S)
     assert read_versions(servers) == {old_wheel.name.split("-")[1]}
     assert first.status().active_format == release.format
     models = set(first.state().models.rows)
