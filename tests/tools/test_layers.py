@@ -16,7 +16,7 @@ LAYERS = "packages import only lower layers"
 PLANTED = [
     ("engine/planted.py", "import ringrift.wire", LAYERS),
     ("train/planted.py", "import ringrift.node", LAYERS),
-    ("learn/planted.py", "import numba", "only the compiler package imports numba"),
+    ("ops/learn/planted.py", "import numba", "only the compiler package imports numba"),
     (
         "engine/kernels/planted.py",
         "import ringrift.engine.notation",
