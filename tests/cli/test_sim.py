@@ -61,7 +61,7 @@ def _commit_without_quorum(leader: LeaderState, durable: int) -> int:
     return durable
 
 
-@pytest.mark.usefixtures("newest_format")
+@pytest.mark.compatibility  # A violation can end a seed before it reaches the newest format.
 def test_violation_includes_a_replay_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

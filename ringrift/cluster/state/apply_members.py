@@ -33,7 +33,9 @@ def change_voters(tables: Tables, command: c.ChangeVoters, position: LogPosition
     if position.voters is None:
         return Effect(Refused.of("voters_missing"))
     if position.index == 1 and command.format is not UNSET:
-        tables.parameters.initialize(command.format, command.timing or "local")
+        tables.parameters.initialize(
+            command.format, command.timing or tables.parameters.current.timing
+        )
     done = Done.of("voters_changed", voters=", ".join(position.voters))
     return Effect(done, (VotersChanged(voters=", ".join(position.voters)),))
 

@@ -95,7 +95,7 @@ KERNEL = """
 import pathlib
 import sys
 
-from ringrift.engine import jit
+from ringrift.engine.compiler import jit
 
 if len(sys.argv) > 1:
     jit.COMPILED_FOLDER = pathlib.Path(sys.argv[1])

@@ -16,7 +16,7 @@ import sys
 import numba
 import numpy as np
 
-from ringrift.engine import linking
+from ringrift.engine.compiler import linking
 from ringrift.engine.compiler.jit import inline_kernel, kernel
 
 linking._MAX_INLINED_LINES = 20
