@@ -184,4 +184,4 @@ def test_invalid_job_option_is_rejected(name: str, value: str) -> None:
 
 
 def test_every_baseline_can_be_the_opponent() -> None:
-    assert get_args(Opponent) == ("", *BASELINES)
+    assert get_args(Opponent) == ("", *BASELINES, "champions")

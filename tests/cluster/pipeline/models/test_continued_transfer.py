@@ -104,6 +104,7 @@ def test_retirement_keeps_the_source_of_a_transfer(monkeypatch):
     for samples in range(1_010, 1_200, 10):
         ledger.promote(train(ledger, CONFIG, samples))
     monkeypatch.setattr(retirement, "MAX_KEPT_MODELS", 8)
+    monkeypatch.setattr(retirement, "MAX_SERVED_MODELS", 4)
     before = len(ledger.state.models.rows)
     for command in retirement.retire(ledger.state, SETTINGS, 0, 0):
         ledger.do(command)
