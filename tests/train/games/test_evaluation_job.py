@@ -127,7 +127,7 @@ def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPa
     seated = []
 
     def spy(tables, lone, others, **options):
-        seated.append((type(lone), type(others)))
+        seated.append((type(lone._player), type(others._player)))
         return play_match(tables, lone, others, **options)
 
     instead(play_match, spy)
