@@ -34,8 +34,6 @@ from ringrift.wire.presets import estimate_serving_cost
 LARGE_BOARD_DIVISOR = 4
 MIN_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice."""
-GPU_CHUNK_GAMES = 120
-"""A GPU evaluates a job's games in one batch, so a smaller job would hardly end sooner."""
 
 
 class Challenge(NamedTuple):
@@ -70,12 +68,15 @@ def needs_equal_time(state: ClusterState, challenge: Challenge) -> bool:
     return is_for_cpus and holder is not None and architectures_differ(challenge.model, holder)
 
 
-def choose_chunk_openings(state: ClusterState, challenge: Challenge, default: int) -> int:
-    """Return the openings of a job in a test, which fill a batch if both models need a GPU."""
+def count_gpu_openings(state: ClusterState, challenge: Challenge, games: int) -> int | None:
+    """Return the openings of a job with `games` games, or None unless both models need a GPU.
+
+    A GPU evaluates a job's games in one batch, so a small job would hardly end sooner.
+    """
     models = (challenge.model, state.models.rows.get(challenge.holder or ""))
     if all(model is not None and is_gpu_model(state, model) for model in models):
-        return GPU_CHUNK_GAMES // count_players(challenge.model.config)
-    return default
+        return games // count_players(challenge.model.config)
+    return None
 
 
 def choose_test_simulations(

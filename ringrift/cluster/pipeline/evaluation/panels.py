@@ -55,6 +55,8 @@ VOTE_TIMEOUT_S: Final = 300.0
 """A vote needs no games, so this is long enough for a member to restart."""
 STAGE_TIMEOUT_FACTOR: Final = 2
 """A stage's timeout relative to that of an evaluation job, which may first wait for a slot."""
+GPU_TASK_GAMES: Final = 80
+"""Less than a full batch, because a member that leaves loses its whole task."""
 AUDIT_MEMORY_MS: Final = 7 * 86_400_000
 """A node that fails two audits within this time is quarantined."""
 
@@ -184,7 +186,8 @@ class PanelSource:
         evidence = self._evidence
         if findings := self._list_new_findings(panel):
             return [self._fail_audit(terms, finding) for finding in findings]
-        size = matches.choose_chunk_openings(self._state, self._challenge, MIN_CHAMPION_OPENINGS)
+        on_gpu = matches.count_gpu_openings(self._state, self._challenge, GPU_TASK_GAMES)
+        size = on_gpu or MIN_CHAMPION_OPENINGS
         plan = plan_stage(evidence, panel.stages, self._rng, self._test, size)
         if plan is None:
             if assess_evidence(evidence, self._test).decision != "promoted":

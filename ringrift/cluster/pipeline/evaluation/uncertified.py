@@ -32,6 +32,7 @@ from ringrift.stats.scores import Score
 
 CHUNK_OPENINGS: Final = 20
 """A test can end after each chunk. Smaller ones would spend more of their time starting jobs."""
+GPU_CHUNK_GAMES: Final = 120
 MIN_CONCURRENT_CHUNKS: Final = 3
 """The confirmation ignores one node's games, so three nodes lose a third and two lose half."""
 MAX_CONCURRENT_CHUNKS: Final = 8
@@ -58,8 +59,8 @@ class UncertifiedSource:
         if self._is_assigned:
             return [*self._release_stranded_matches(), *self._assign_matches()]
         slots = sum(row.slots for row in self._nodes)
-        openings = matches.choose_chunk_openings(self._state, self._challenge, CHUNK_OPENINGS)
-        works = self._list_next_matches(openings, max_running=max(1, slots))
+        on_gpu = matches.count_gpu_openings(self._state, self._challenge, GPU_CHUNK_GAMES)
+        works = self._list_next_matches(on_gpu or CHUNK_OPENINGS, max_running=max(1, slots))
         return place_matches(
             self._state, map(self._build_item, works), self._evaluators.unreachable
         )
