@@ -353,11 +353,11 @@ def test_panel_certifies_a_match_at_equal_time() -> None:
     model = cluster.ledger.publish(101, architecture=TRUNKS["scout64"])
     cluster.strengths |= {holder: 0.5, model: STRONG}
     terms = cluster.run(model).certificate.evidence.terms
-    assert (terms.simulations, terms.champion_simulations) == (11, 32)
+    assert (terms.simulations, terms.champion_simulations) == (17, 32)
     state = reload(cluster.state)
     works = (item.payload for item in state.work.matching(CONFIG, "evaluation"))
     assert {it.opponent: it.budgets for it in works} == {
-        holder: (11, 32),
+        holder: (17, 32),
         "heuristic-2": (32, 32),
     }
     matches = state.models.rows[model].matches
