@@ -19,8 +19,8 @@ from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.settings.directory import NodePaths
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
-from ringrift.wire.actions import SetConfigMode, SetNodeMode
-from tests.support.node.process import PROFILE, NodeProcess, games
+from ringrift.wire.actions import SetConfigMode, SetNodeMode, ShareSettings
+from tests.support.node.process import NodeProcess, games
 from tests.support.released.releases import RELEASES, extract_fixture
 
 HERE = Path(__file__).parent
@@ -87,13 +87,14 @@ def test_node_upgrades_released_data(commit: str, tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         site = NodeProcess(Path(directory))
         shutil.move(tmp_path / "laptop", site.data)
-        # The fixtures omit most models of hex8_2p, so its jobs would fail.
-        site.profile.write_text(PROFILE + 'configs = ["square8_2p"]\n')
         with site.client, site.running("ringrift.node"):
             ready = site.until(
                 lambda status: status.readiness == "ready" and status.active_format == NEWEST
             )
-            site.act(SetConfigMode("hex8_2p", "paused"))
+            # The fixtures omit the models of the other configurations, whose jobs would fail.
+            for name in {config.name for config in ready.configs} - {"square8_2p"}:
+                site.act(SetConfigMode(name, "paused"))
+            site.act(ShareSettings((("pipeline.configs", '["square8_2p"]'),)))
             site.act(SetNodeMode(ready.node_id, "active"))
             site.until(lambda status: games(status) > games(ready))
         state = inspect_log(NodePaths(site.data)).state
