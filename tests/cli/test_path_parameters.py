@@ -23,6 +23,8 @@ NOT_PATHS = {
     ("import", "--from"),  # a label, which defaults to a file's name
     ("backup verify", "--snapshot"),  # a name within the backup
     ("restore", "--snapshot"),
+    # These override a profile.
+    *((command, name) for command in ("learn", "experiment") for name in ("--config", "--set")),
 }
 
 

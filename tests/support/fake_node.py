@@ -13,6 +13,7 @@ from urllib.parse import parse_qs, urlsplit
 import msgspec
 
 from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.details import AccessView
 from ringrift.wire.views import ErrorView, EventsView
 from tests.support import dashboard
 
@@ -38,6 +39,8 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
         match method, url.path:
             case "GET", "/status":
                 return 200, self.status
+            case "GET", "/access":
+                return 200, AccessView(role="operator", actions=True, logs=True)
             case "GET", "/models":
                 return 200, dashboard.MODELS
             case "GET", "/day":

@@ -10,10 +10,10 @@ import pytest
 @pytest.mark.parametrize(
     "module",
     [
-        "base.artifacts",
-        "data.shards",
-        "inference.serving.batching",
-        "job",
+        "train.base.artifacts",
+        "train.data.shards",
+        "train.inference.serving.batching",
+        "train.job",
         "stats.promotion",
         "stats.rating",
         "stats.results",
@@ -23,7 +23,7 @@ import pytest
 )
 def test_module_imports_neither_torch_nor_numba(module: str):
     code = (
-        f"import sys, ringrift.train.{module}; "
+        f"import sys, ringrift.{module}; "
         "print([name for name in ('torch', 'numba') if name in sys.modules])"
     )
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
