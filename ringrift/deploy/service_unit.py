@@ -37,7 +37,7 @@ def render_unit(spec: ServiceSpec) -> str:
     if is_system:
         lines.append(f"User={_format_verbatim(spec.account, 'account name')}")
     if is_system and spec.task:
-        # The account may have no home directory. A node then uses its data directory by itself.
+        # The account may have no home directory. A node then falls back to its data directory.
         lines.append("Environment=" + _quote_word(f"{CACHE_HOME_VARIABLE}={spec.data / 'cache'}"))
     if spec.env_file is not None:
         pattern = re.sub(r"[\\*?\[\]]", r"\\\g<0>", str(spec.env_file))

@@ -30,7 +30,7 @@ Sources = Mapping[str, Callable[[], ModelRegistry]]
 
 
 def find_runs(paths: Sequence[Path]) -> dict[str, Path]:
-    """Return the data directories in or below `paths`, by names that tell them apart.
+    """Return the data directories in or below `paths`, each under a unique name.
 
     Raises:
         UserError: A path has none.
