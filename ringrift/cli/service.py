@@ -31,7 +31,6 @@ from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import require_utf8
 from ringrift.cli.shared.submit import confirm_stop
 from ringrift.deploy import service
-from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
     DEFAULT_NAME,
     DEFAULT_SERVE_NAME,
@@ -46,6 +45,7 @@ from ringrift.ops.node_processes import find_node_processes
 from ringrift.ops.service import (
     check_membership,
     check_startable,
+    check_variables,
     find_installed,
     get_task_directory,
     is_task_directory,
@@ -165,7 +165,7 @@ def print_definition(
         definition = driver.render(spec)
     # The definition may be meant for another machine, so the file need not be readable here.
     if spec.env_file is not None and os.access(spec.env_file, os.R_OK):
-        check_env_file(spec.env_file)
+        check_variables(spec.env_file, warn)
     if as_json:
         path = service.get_definition_path(driver, spec.name)
         print_json({"path": str(path), "definition": definition})

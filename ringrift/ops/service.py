@@ -23,8 +23,9 @@ from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
 from ringrift.registry.connection import Warn
 from ringrift.settings.directory import NodePaths
-from ringrift.settings.profile import load_settings
-from ringrift.settings.variables import PUBLIC
+from ringrift.settings.profile import check_setting_variables, load_settings
+from ringrift.settings.schema import SettingsError
+from ringrift.settings.variables import PUBLIC, list_variable_warnings
 
 _TASK_DIRECTORIES = Path(".local/state/ringrift")
 
@@ -43,11 +44,10 @@ def check_startable(spec: ServiceSpec, warn: Warn) -> None:
     """Raise `UserError` if the service could not start, and warn about what it would miss."""
     if not os.access(spec.command[0], os.X_OK) or Path(spec.command[0]).is_dir():
         raise UserError(f"{spec.command[0]} is not an executable file. Check --executable")
+    variables = {} if spec.env_file is None else check_variables(spec.env_file, warn)
     if spec.profile is not None:
-        load_settings(spec.profile, os.environ)
-    if spec.env_file is not None:
-        check_env_file(spec.env_file)
-    elif names := sorted(os.environ.keys() & set(PUBLIC)):
+        load_settings(spec.profile, variables)
+    if names := sorted(os.environ.keys() & set(PUBLIC) - variables.keys()):
         warn(f"the service does not inherit {', '.join(names)}. Use a profile or --env-file.")
     if spec.scope == "user" and service.detect_manager() == "launchd":
         warn(
@@ -63,6 +63,18 @@ def check_startable(spec: ServiceSpec, warn: Warn) -> None:
             raise UserError(
                 f"{spec.account} does not own {spec.data}. Change --account, or run `{fix}`"
             )
+
+
+def check_variables(env_file: Path, warn: Warn) -> dict[str, str]:
+    """Return a service's variables, and warn about unused ones. Raises `UserError` if invalid."""
+    variables = check_env_file(env_file)
+    try:
+        check_setting_variables(variables)
+    except SettingsError as error:
+        raise UserError(f"{env_file}: {error}") from error
+    for warning in list_variable_warnings(variables):
+        warn(f"{env_file}: {warning}")
+    return variables
 
 
 def check_membership(spec: ServiceSpec) -> None:

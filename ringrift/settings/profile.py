@@ -139,6 +139,12 @@ def parse_setting_value(section: str, field: str, text: str) -> object:
     return getattr(built, field)
 
 
+def check_setting_variables(env: Mapping[str, str]) -> None:
+    """Check each variable alone, for a node whose profile is unknown. Raises `SettingsError`."""
+    for name, (section, field) in find_setting_variables(env).items():
+        _build_section(section, {field: (env[name], f"variable {name}")})
+
+
 def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _RawFields]:
     """Read a profile's sections and merge them over those of its base profile.
 

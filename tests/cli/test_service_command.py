@@ -165,13 +165,28 @@ def test_service_command_line_never_creates_a_cluster(data: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "code"),
-    [(format_env_file({"KEY": AWKWARD, "PEM": 'a"\nexport b=c'}), 0), ("export KEY=hunter2\n", 2)],
+    [
+        (format_env_file({"KEY": AWKWARD, "PEM": 'a"\nexport b=c'}), 0),
+        ("export KEY=hunter2\n", 2),
+        ("RINGRIFT_JOIN_TOKN=hunter2\n", 2),
+        ("RINGRIFT_PIPELINE_WINDOW_START_SAMPLES=250.000\n", 2),
+    ],
 )
 def test_print_and_install_check_the_env_file(data: Path, content: str, code: int) -> None:
     (data / "env").write_text(content)
     printed = ringrift("service", "print", "--data", data, "--env-file", data / "env")
     for result in (printed, install(data, "--env-file", data / "env")):
         assert result.returncode == code and "hunter2" not in result.stderr
+
+
+def test_variables_without_effect_are_named(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (data / "env").write_text("RINGRIFT_COLOR=hunter2\nRINGRIFT_WORKER_SLOTS=2\n")
+    monkeypatch.setenv("RINGRIFT_WORKER_SLOTS", "many")
+    monkeypatch.setenv("RINGRIFT_BACKUP_TO", "/mnt/backup")
+    result = install(data, "--env-file", data / "env", "--profile", "cpu")
+    assert result.returncode == 0 and "hunter2" not in result.stderr
+    assert "Ignoring unknown variable RINGRIFT_COLOR" in result.stderr
+    assert "does not inherit RINGRIFT_BACKUP_TO." in result.stderr
 
 
 @pytest.mark.parametrize(("manager", "warns"), [("launchd", True), ("systemd", False)])

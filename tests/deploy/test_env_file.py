@@ -26,6 +26,11 @@ def check(tmp_path: Path, content: bytes) -> None:
         ("A=secreté".encode("latin-1"), "node.env:1: .*UTF-8"),
         ("A=secret".encode("utf-8-sig"), "byte-order mark"),
         ("A=secret".encode("utf-16"), "UTF-8"),
+        (b"A=1\n \nB: secret\n", "node.env:3: .*ignore this line"),
+        (b"A=secret\nB=1\nA =2", "node.env:3: .*earlier value of A"),
+        (b"A=x#1\nB=secret  # the key", "node.env:2: .*comment"),
+        (b'A="x # 1" \nB="secret" # the key', "node.env:2: .*nothing after it"),
+        (b"A='secret\nB=1", "node.env:1: .*closing quote"),
     ],
 )
 def test_lost_variable_is_located_without_its_value(tmp_path: Path, content: bytes, expected: str):
@@ -48,6 +53,11 @@ def test_values_are_unquoted(tmp_path: Path) -> None:
     assert (
         read_env_file(tmp_path / "env") == {"A": "a b", "B": "x \\ ", "C": "cd$", "D": ""} | awkward
     )
+
+
+def test_installed_service_still_reads_a_file_with_likely_mistakes(tmp_path: Path) -> None:
+    (tmp_path / "env").write_text("A=1\nnotes\nA=2 # two\n")
+    assert read_env_file(tmp_path / "env") == {"A": "2 # two"}
 
 
 def test_launchd_service_loads_the_file_itself(tmp_path: Path, monkeypatch) -> None:
