@@ -30,6 +30,7 @@ from ringrift.deploy.watch_report import REPORT_INTERVAL_S, WatchReporter, withd
 from ringrift.ops.providers import check_providers
 from ringrift.ops.scaling import scale_pool
 from ringrift.registry.connection.failover import NodeConnection
+from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.fleet import WatchProblem
 from ringrift.wire.problems import kinds
 
@@ -84,7 +85,7 @@ class Watcher:
         self._quiet = replace(runtime, log=_discard)  # The reporter logs each problem once.
         self._open_hosts = open_hosts
         self._inventory = load_inventory(settings.inventory, runtime.log)
-        self._pools = {file: load_pool(file).name for file in settings.pools}
+        self._pools = _load_pool_names(settings.pools, runtime.log)
         self._has_providers = bool(find_accounts(os.environ))
         self._reporter = WatchReporter(runtime.log)
         self._repairer = HostRepairer(self._record)
@@ -208,6 +209,16 @@ def retire_watcher(inventory: Inventory, runtime: Runtime) -> None:
             withdraw_report(fleet)
         except HostError as error:
             raise FleetError(f"The cluster may still expect `fleet watch`: {error}") from None
+
+
+def _load_pool_names(files: Sequence[Path], log: Callable[[str], None]) -> dict[Path, str]:
+    names: dict[Path, str] = {}
+    for file in files:
+        pool = load_pool(file)
+        names[file] = pool.name
+        for warning in list_variable_warnings(pool.env):
+            log(f"{file}: {warning}")
+    return names
 
 
 def _list_failures(fleet: Fleet) -> list[str]:

@@ -20,6 +20,7 @@ from ringrift.client import Client
 from ringrift.deploy.capacity.api_keys import KEY_VARIABLES
 from ringrift.deploy.capacity.cluster import ClusterConnection, JoinToken
 from ringrift.deploy.capacity.ledger_file import lock_ledger
+from ringrift.deploy.fleet import Runtime
 from ringrift.ops.watch import Watcher, WatchSettings
 from ringrift.wire.fleet import FleetReport
 from ringrift.wire.views import ProblemView
@@ -101,6 +102,15 @@ def test_dry_run_changes_nothing(node: FakeNode, reports: list[FleetReport]) -> 
     result = fleet("scale", "pool.toml")
     assert (result.returncode, result.stdout.count("Would launch")) == (0, 2)
     assert not (Path("queue").read_text() or Path("state").exists() or node.actions or reports)
+
+
+def test_unknown_variable_of_a_pool_is_named() -> None:
+    Path("pool.toml").write_text(POOL + '[env]\nRINGRIFT_COLOR = "red"')
+    Path("hosts.toml").write_text('hosts.one.role = "voter"')
+    lines = [fleet("scale", "pool.toml").stderr]
+    settings = WatchSettings(Path("hosts.toml"), pools=[Path("pool.toml")])
+    Watcher(settings, pytest.fail, Runtime(time.monotonic, time.sleep, lines.append))
+    assert sum("Ignoring unknown variable RINGRIFT_COLOR" in line for line in lines) == 2
 
 
 @pytest.mark.extended

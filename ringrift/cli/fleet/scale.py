@@ -17,15 +17,17 @@ from cyclopts import Parameter
 from ringrift.base.format import format_duration, plural
 from ringrift.cli.fleet.findings import format_finding
 from ringrift.cli.shared.options import AsJson, flag, number
-from ringrift.cli.shared.output import print_json, print_note
+from ringrift.cli.shared.output import print_json, print_note, warn
 from ringrift.cli.shared.target import LOCAL_NODE, Target
 from ringrift.deploy.capacity.autoscaler import Action, Round
 from ringrift.deploy.capacity.ledger import Launch, Ledger
 from ringrift.deploy.capacity.ledger_file import find_ledger_path
 from ringrift.deploy.capacity.pool import MAX_TARGET, Pool
+from ringrift.deploy.capacity.pool_file import load_pool
 from ringrift.deploy.capacity.pool_report import build_report
 from ringrift.ops.scaling import preview_pool, scale_pool
 from ringrift.present.table import format_table
+from ringrift.settings.variables import list_variable_warnings
 from ringrift.wire.text import printable
 
 HOLDS: Final = {
@@ -73,6 +75,8 @@ def scale(
     Only shows the plan unless --apply is given. Workers keep running when the command exits, until
     their time limit. Exits 1 if a request in the last round failed.
     """
+    for warning in list_variable_warnings(load_pool(file).env):
+        warn(f"{file}: {warning}")
     if apply:
         on_round = _print_json_round if as_json else partial(_print_changes, set())
         try:

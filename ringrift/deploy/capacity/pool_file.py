@@ -1,6 +1,7 @@
 """Read and validate a pool file."""
 
 import difflib
+import os
 import re
 from pathlib import Path
 from typing import Any, Final
@@ -14,7 +15,8 @@ from ringrift.base.paths import resolve_fields, resolve_path
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.deploy.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
-from ringrift.settings.profile import is_path
+from ringrift.settings.profile import check_setting_variables, is_path, load_settings
+from ringrift.settings.schema import SettingsError
 from ringrift.wire.decoding import convert
 
 MAX_FILE_BYTES: Final = 64 * KIB
@@ -60,9 +62,11 @@ def load_pool(path: Path) -> Pool:
     except TomlError as error:
         raise PoolError(f"{path}: {error}") from error
     try:
-        return _resolve_paths(parse_pool(table), path)
-    except (PoolError, OSError) as error:
+        pool = _resolve_paths(parse_pool(table), path)
+        _validate_settings(pool)
+    except (PoolError, SettingsError, OSError) as error:
         raise PoolError(f"{path}: {error}") from error
+    return pool
 
 
 def parse_pool(table: dict[str, Any]) -> Pool:
@@ -128,6 +132,16 @@ def _validate_env(env: dict[str, str]) -> None:
             raise PoolError(f"env.{name}: the autoscaler sets this variable; remove it")
         if "\0" in value:
             raise PoolError(f"env.{name}: the value contains a null character")
+
+
+def _validate_settings(pool: Pool) -> None:
+    """Reject the settings with which each worker would exit after its launch was paid for."""
+    check_setting_variables(pool.env)
+    if pool.profile is None:
+        return
+    is_shared = pool.slurm is not None and os.access(pool.profile, os.R_OK)
+    if is_shared or not is_path(pool.profile):
+        load_settings(pool.profile, pool.env)
 
 
 def _validate_slurm(slurm: SlurmSettings) -> None:

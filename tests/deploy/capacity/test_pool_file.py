@@ -44,6 +44,10 @@ def test_pool_is_read_as_editors_save_it(tmp_path: Path, encoding: str) -> None:
         (TOP + SLURM + 'options = ["-t", "600"]', "one long option"),
         (TOP + SLURM + '[env]\n"A;B" = "1"', "not a valid variable name"),
         (TOP + SLURM + '[env]\nRINGRIFT_JOIN_TOKEN = "x"', "env.RINGRIFT_JOIN_TOKEN:"),
+        (TOP + SLURM + '[env]\nRINGRIFT_WORKER_SLOT = "2"', "did you mean RINGRIFT_WORKER_SLOTS"),
+        (TOP + SLURM + '[env]\nRINGRIFT_WORKER_SLOTS = "many"', "variable RINGRIFT_WORKER_SLOTS"),
+        (TOP + 'profile = "h1000"\n' + SLURM, "h1000"),
+        (TOP + 'profile = "pool.toml"\n' + SLURM, "unknown section"),
         (TOP + BUDGET + DSTACK + "[dstack.task]\nnodes = 8", "dstack.task.nodes:"),
         (TOP + BUDGET + DSTACK.replace("//", "//user:secret@"), "dstack.url:"),
     ],
@@ -52,6 +56,13 @@ def test_invalid_pool_names_the_field(tmp_path: Path, text: str, expected: str) 
     (tmp_path / "pool.toml").write_text(text)
     with pytest.raises(PoolError, match=re.escape(expected)):
         load_pool(tmp_path / "pool.toml")
+
+
+@pytest.mark.parametrize("backend", [SLURM, BUDGET + DSTACK])
+def test_profile_on_the_worker_may_complete_the_variables(tmp_path: Path, backend: str) -> None:
+    env = '[env]\nRINGRIFT_PIPELINE_OPPONENT_SHARE = "0.1"'
+    (tmp_path / "pool.toml").write_text(f'{TOP}profile = "/absent/own.toml"\n{backend}{env}')
+    assert load_pool(tmp_path / "pool.toml").profile == "/absent/own.toml"
 
 
 @pytest.mark.parametrize("guide", ["slurm", "rented-gpus"])
