@@ -181,7 +181,7 @@ def _build_host(name: str, defaults: Table, entry: Table) -> HostSpec:
     }
     env, install_env = dict[str, str](), dict[str, str]()
     for table in (defaults, entry):
-        env |= _read_settings(table.get("settings", {})) | _read_variables("env", table)
+        env |= _read_node_variables(table)
         install_env |= _read_variables("install_env", table)
     host = convert({**fields, "name": name, "env": env, "install_env": install_env}, HostSpec)
     _check_node_settings(host)
@@ -210,6 +210,16 @@ def _check_field(field: str, value: object) -> object:
     return text
 
 
+def _read_node_variables(table: Table) -> dict[str, str]:
+    settings = _read_settings(table.get("settings", {}))
+    variables = _read_variables("env", table)
+    if repeated := settings.keys() & variables.keys():
+        name = min(repeated)
+        setting = ".".join(SETTINGS[name])
+        raise _FieldError(f"env.{name}", f"is also set as settings.{setting}; remove one of them")
+    return settings | variables
+
+
 def _read_settings(value: object) -> dict[str, str]:
     """Convert `settings.SECTION.FIELD` values to the variables that override them."""
     env, sections = dict[str, str](), _require_table("settings", value)
@@ -222,6 +232,11 @@ def _read_settings(value: object) -> dict[str, str]:
         for field, setting in fields.items():
             items = cast("list[object]", setting) if isinstance(setting, list) else [setting]
             texts = [_format_scalar(f"settings.{section}.{field}", item) for item in items]
+            if isinstance(setting, list) and any("," in text for text in texts):
+                raise _FieldError(
+                    f"settings.{section}.{field}",
+                    "an item would be split at its comma; split it, or set it in a profile",
+                )
             env[variable_name(section, field)] = ",".join(texts)
     return env
 

@@ -10,6 +10,7 @@ from ringrift.base.toml import TomlError, parse_toml
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
 from ringrift.settings.schema import SettingsError
+from ringrift.settings.variables import list_variable_warnings
 
 MAX_INVENTORY_BYTES: Final = MIB
 LEGACY_SUFFIXES: Final = (".yaml", ".yml")
@@ -20,7 +21,8 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
 
     Args:
         path: The file. Its suffix selects the format.
-        notify: Receives messages about the parts of a legacy file that are ignored.
+        notify: Receives messages about the variables, and the parts of a legacy file, that are
+            ignored.
 
     Raises:
         InventoryError: The file is unreadable or invalid. Each line starts with the path.
@@ -35,7 +37,7 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
                 notify(note)
         else:
             document = parse_toml(text)
-        return build_inventory(document, path)
+        inventory = build_inventory(document, path)
     except OSError as error:
         reason = error.strerror or error
         raise InventoryError(f"Cannot read the inventory {path}: {reason}") from None
@@ -46,3 +48,7 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
     except InventoryError as error:
         message = rename_fields(str(error)) if is_legacy else str(error)
         raise InventoryError("\n".join(f"{path}: {line}" for line in message.split("\n"))) from None
+    warnings = (each for host in inventory.hosts for each in list_variable_warnings(host.env))
+    for warning in dict.fromkeys(warnings):
+        notify(f"{path}: {warning}")
+    return inventory

@@ -50,6 +50,12 @@ def test_host_fields_override_defaults(tmp_path: Path) -> None:
     assert load(tmp_path, VALID).root_key == tmp_path / "ringrift-root.pem"
 
 
+def test_unknown_variable_is_named_once(tmp_path: Path, capsys) -> None:
+    load(tmp_path, VALID.replace("env.TOKEN", "env.RINGRIFT_COLOR"))
+    output = capsys.readouterr().out
+    assert output.count("Ignoring unknown variable RINGRIFT_COLOR") == 1 and "secret" not in output
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_windows_files_are_read(tmp_path: Path, encoding: str) -> None:
     assert load(tmp_path, VALID.replace("\n", "\r\n").encode(encoding)) == load(tmp_path, VALID)
@@ -75,6 +81,8 @@ def test_windows_files_are_read(tmp_path: Path, encoding: str) -> None:
         ("settings = 3", "settings"),
         ("settings.worker.slot = 1", "settings.worker.slot"),
         ('settings.worker.slots = "many"', "settings"),
+        ('settings.worker.command = ["run", "--gpus=0,1"]', "settings.worker.command"),
+        ("settings.worker.slots = 1\nenv.RINGRIFT_WORKER_SLOTS = 2", "env.RINGRIFT_WORKER_SLOTS"),
         ('env."A B" = "x"', "env"),
         ('env.KEY = "secret\\n"', "env.KEY"),
         ('role = "voter"\nsettings.peers.inbound = false', "role"),
