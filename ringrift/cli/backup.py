@@ -105,12 +105,18 @@ def verify(
     Does not need a running node and does not modify the backup.
     """
     from ringrift.node.data.backup.catalog import Catalog
-    from ringrift.ops.backups import format_snapshots, open_backup, report_errors, report_files
+    from ringrift.ops.backups import (
+        choose_snapshot,
+        format_snapshots,
+        open_backup,
+        report_errors,
+        report_files,
+    )
 
     repository, named = open_backup(location, profile, data, warn, machine_role=machine_role)
     with Console() as console:
         catalog = Catalog(repository, verify=True, on_progress=partial(report_files, console))
-        rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
+        rows = catalog.summaries(catalog.matching(cluster, choose_snapshot(named, snapshot)))
     damage = sorted(catalog.damage.values(), key=lambda each: each.name)
     files = len(catalog.checked_files)
     if not rows:

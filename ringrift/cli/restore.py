@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.cli.recovery import At, Confirm, File, Root
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
 from ringrift.cli.shared.output import Console
@@ -68,6 +69,10 @@ def restore_backup(
     and they must join again. If interrupted, run it again to resume.
     """
     if list_only:
+        if snapshot is not None:
+            raise UserError(
+                "--list shows every snapshot. To check one, run `ringrift backup verify --snapshot`"
+            )
         list_snapshots(
             location,
             cluster=cluster,

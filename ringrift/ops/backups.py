@@ -76,6 +76,13 @@ def open_backup(
     return find_backup(location, os.environ, machine_role=machine_role, proxy=load_proxy(profile))
 
 
+def choose_snapshot(named: str | None, option: str | None) -> str | None:
+    """Return the snapshot that a backup's location or `--snapshot` names."""
+    if named is not None and option is not None:
+        raise UserError("Pass either a snapshot file or --snapshot, not both")
+    return named or option
+
+
 def report_files(reporter: Reporter, done: int, total: int) -> None:
     """Report how many files have been copied or checked."""
     if done < total:

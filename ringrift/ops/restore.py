@@ -37,7 +37,13 @@ from ringrift.node.lifecycle.restore import (
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
 from ringrift.node.lifecycle.root_key import encode_root, record_root_location
 from ringrift.ops import Reporter
-from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
+from ringrift.ops.backups import (
+    choose_snapshot,
+    format_snapshots,
+    format_time,
+    report_errors,
+    report_files,
+)
 from ringrift.ops.enrollment import resolve_node_name
 from ringrift.ops.recovery import (
     choose_root_path,
@@ -90,9 +96,7 @@ def run_backup_restore(
         repository, named = find_backup(
             place, os.environ, machine_role=machine_role, proxy=load_proxy(request.profile)
         )
-        if named is not None and snapshot is not None:
-            raise UserError("Pass either a snapshot file or --snapshot, not both")
-        snapshot = named or snapshot
+        snapshot = choose_snapshot(named, snapshot)
         catalog = Catalog(repository)
         job = _Restore(paths, request, reporter, Path(repository.location), catalog, machine_role)
         job.from_backup(cluster, snapshot)

@@ -66,6 +66,11 @@ def test_anchor_that_never_played_is_rejected_unless_it_is_the_default() -> None
         ("models show lfs.safetensors", "git lfs pull"),
         ("models show model.safetensors.gz", "gunzip"),
         ("selfplay --games 1 --out games --opponent-share 0.5", "needs --opponent"),
+        ("fleet upgrade . --interval 1m", "needs --follow"),
+        ("fleet watch --interval 1m", "needs --follow"),
+        ("fleet deploy --check --only gpu-1", "Use --dry-run"),
+        ("restore backup --list --snapshot 5", "backup verify --snapshot"),
+        ("backup verify snapshots/1.snap --snapshot 5", "not both"),
     ],
 )
 def test_cause_is_named(command: str, expected: str) -> None:

@@ -9,6 +9,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.build import PACKAGE
 from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
@@ -62,6 +63,11 @@ def deploy(
     whose node fails. A second run changes nothing. Exits 1 if a host failed or is unreachable; the
     other hosts are still deployed.
     """
+    if check and (source is not None or dry_run or only or exclude):
+        raise UserError(
+            "--check shows the whole inventory without contacting a host. Use --dry-run instead "
+            "to preview --source, --only or --exclude"
+        )
     timeout_s = parse_timeout(timeout)
     hosts = load_inventory(inventory, print_note)
     if check:

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from cyclopts import Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import flag, number, parse_duration
 from ringrift.cli.shared.output import print_json, print_note
 from ringrift.deploy.fleet import Fleet, FleetError, HostReport, Runtime
@@ -17,12 +18,16 @@ from ringrift.present.fleet_hosts import format_reports
 
 DEFAULT_INVENTORY: Final = Path("hosts.toml")
 DEFAULT_TIMEOUT: Final = "5m"
+DEFAULT_INTERVAL: Final = "5m"
 
 InventoryFile = Annotated[
     Path, Parameter(help="Inventory: a TOML file, or the previous system's distributed_hosts.yaml.")
 ]
 DryRun = Annotated[bool, flag("Connect and show the planned changes, but make none.")]
 ReadyTimeout = Annotated[str, Parameter(help="Time that each node has to become ready.")]
+FollowInterval = Annotated[
+    str | None, Parameter(help=f"Time between polls with --follow. Default: {DEFAULT_INTERVAL}.")
+]
 Only = Annotated[
     tuple[str, ...],
     Parameter(
@@ -56,6 +61,15 @@ RUNTIME: Final = Runtime(time.monotonic, time.sleep, print_note)
 def parse_timeout(text: str) -> int:
     """Parse `--timeout` into seconds."""
     return parse_duration(text, "--timeout", minimum="10s", maximum="2h")
+
+
+def parse_interval(text: str | None, *, follows: bool) -> int:
+    """Parse `--interval` into seconds."""
+    if text is None:
+        text = DEFAULT_INTERVAL
+    elif not follows:
+        raise UserError("--interval needs --follow, because it sets how often a branch is polled")
+    return parse_duration(text, "--interval", minimum="1s", maximum="7d")
 
 
 def run_and_report(

@@ -21,11 +21,13 @@ from ringrift.cli.fleet.hosts import (
     RUNTIME,
     DryRun,
     Exclude,
+    FollowInterval,
     InventoryFile,
     MaxFailures,
     Only,
     Parallel,
     ReadyTimeout,
+    parse_interval,
     parse_timeout,
     run_and_report,
 )
@@ -85,7 +87,7 @@ def upgrade(
         str, Parameter(help="Time that a ready node must have run before the upgrade continues.")
     ] = "10s",
     follow: Annotated[bool, flag("Keep running, and upgrade when the git branch moves.")] = False,
-    interval: Annotated[str, Parameter(help="Time between polls with --follow.")] = "5m",
+    interval: FollowInterval = None,
     as_json: AsJson = False,
 ) -> None:
     """Upgrade all hosts without losing the quorum.
@@ -96,7 +98,7 @@ def upgrade(
     format is held until `ringrift fleet finalize`.
     """
     uptime_s = parse_duration(min_uptime, "--min-uptime", minimum="0s", maximum="1h")
-    interval_s = parse_duration(interval, "--interval", minimum="1s", maximum="7d")
+    interval_s = parse_interval(interval, follows=follow)
     options = RolloutOptions(
         parse_timeout(timeout) + uptime_s, uptime_s, parallel, max_failures=max_failures
     )

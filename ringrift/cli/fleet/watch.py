@@ -17,9 +17,15 @@ from cyclopts import Parameter
 from ringrift.base.errors import UserError
 from ringrift.base.paths import absolute_path
 from ringrift.base.signals import handle_interrupts
-from ringrift.cli.fleet.hosts import DEFAULT_INVENTORY, RUNTIME, InventoryFile
+from ringrift.cli.fleet.hosts import (
+    DEFAULT_INVENTORY,
+    RUNTIME,
+    FollowInterval,
+    InventoryFile,
+    parse_interval,
+)
 from ringrift.cli.fleet.providers import IgnoredInstances
-from ringrift.cli.shared.options import flag, parse_duration
+from ringrift.cli.shared.options import flag
 from ringrift.cli.shared.output import print_note, warn
 from ringrift.cli.shared.target import LOCAL_NODE, Target
 from ringrift.deploy.inventory_file import load_inventory
@@ -36,7 +42,7 @@ def watch(
     follow: Annotated[
         str | None, Parameter(help="Git URL with an optional @BRANCH. Upgrade when it moves.")
     ] = None,
-    interval: Annotated[str, Parameter(help="Time between polls of the branch.")] = "5m",
+    interval: FollowInterval = None,
     pool: Annotated[
         tuple[Path, ...],
         Parameter(negative="", help="Pool file to keep at its target size. May be repeated."),
@@ -65,7 +71,7 @@ def watch(
     if uninstall:
         _uninstall(inventory)
         return
-    interval_s = parse_duration(interval, "--interval", minimum="1s", maximum="7d")
+    interval_s = parse_interval(interval, follows=follow is not None)
     branch = None if follow is None else GitSource.parse(follow)
     if follow is not None and branch is None:
         raise UserError("--follow needs a git URL, such as git+https://HOST/PATH@main")
