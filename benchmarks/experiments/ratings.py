@@ -177,7 +177,7 @@ class Run:
     def play_item(self, item: Item) -> EvaluationOutcome:
         work = item.payload
         assert isinstance(work, EvaluationWork)
-        filtered = work.opponent in self.state.models.rows and not work.rating
+        filtered = work.has_model_opponent
         histogram = self.play(work.candidate, work.opponent, work.openings, filtered=filtered)
         games = work.openings * self.scenario.players
         game_s = GAME_S * work.simulations / self.settings.evaluation_simulations

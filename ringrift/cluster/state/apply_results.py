@@ -155,7 +155,7 @@ def _record_match(
         outcome = replace(outcome, early=True)
     if isinstance(work.simulations, EqualTime):
         outcome = EqualTimeOutcome(*astuple(outcome))
-    elif work.is_title_test and tables.parameters.current.format >= SERVED_TESTS:
+    elif work.has_model_opponent and tables.parameters.current.format >= SERVED_TESTS:
         outcome = ServedOutcome(*astuple(outcome))
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
     # A candidate has one tally, so a match against the other title holder is not added to it.

@@ -197,7 +197,7 @@ JOB_DURATIONS = 19
 """A completed claim records the seconds that its job reported."""
 
 SERVED_TESTS = 19
-"""Promotion tests have a fixed length, and play the served search from even openings."""
+"""Tests have a fixed length, and two models play the served search from even openings."""
 
 RETESTED_PROMOTIONS = 19
 """A title is withdrawn and tested again if its only evaluator fails the known-answer check."""

@@ -318,11 +318,6 @@ class EvaluationWork(
         return len(self.opponent) == len(self.candidate)
 
     @property
-    def is_title_test(self) -> bool:
-        """Whether this is a promotion match against a model."""
-        return self.has_model_opponent and not self.rating
-
-    @property
     def match_key(self) -> str:
         """The key of this match's result in `Model.matches`."""
         return RATING_PREFIX + self.opponent if self.rating else self.opponent
@@ -458,7 +453,7 @@ class EqualTimeOutcome(EvaluationOutcome, frozen=True, tag="equal-time"):
 
 
 class ServedOutcome(EvaluationOutcome, frozen=True, tag="served"):
-    """The stored result of a test from even openings, whose leads are larger (format 19)."""
+    """The stored result of two models from even openings, whose leads are larger (format 19)."""
 
 
 Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome | TaskResult

@@ -173,12 +173,13 @@ def test_match_gives_each_player_its_own_budget() -> None:
     [
         ({"opponent": SHARD}, True),
         ({"opponent": "heuristic-2"}, False),
-        ({"opponent": SHARD, "rating": "automatic"}, False),
+        ({"opponent": SHARD, "rating": "automatic"}, True),
+        ({"opponent": "anchor-32", "rating": "automatic"}, False),
         ({"opponent": SHARD, "task": PanelTask(0, 0, SERVED_SEED_PREFIX, (0,))}, True),
         ({"opponent": SHARD, "task": PanelTask(0, 0, UNDECIDED_SEED_PREFIX, (0,))}, False),
     ],
 )
-def test_only_a_test_for_a_title_plays_the_served_search(changes, is_served: bool) -> None:
+def test_only_two_models_play_the_served_search(changes, is_served: bool) -> None:
     assert build_job(item_with(EVALUATION, **changes), state_format=NEWEST).served == is_served
 
 

@@ -1,4 +1,4 @@
-"""Queue fixed-length rating matches for champions and the Elo curve, mostly against anchors.
+"""Queue fixed-length rating matches for champions and the Elo curve.
 
 Matches are short and sequential, so that each one is chosen from current ratings. They do not yield
 to waiting work, because a busy cluster always has some, and would then never rate a model. They
@@ -12,13 +12,19 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.cluster.pipeline.cluster.costs import place_matches
+from ringrift.cluster.pipeline.cluster.scaling import is_mature
 from ringrift.cluster.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.cluster.pipeline.evaluation.budget import can_afford_rating_match
 from ringrift.cluster.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
+)
+from ringrift.cluster.pipeline.evaluation.opponents import (
+    choose_anchor,
+    choose_champion,
+    count_rating_openings,
+    list_playable_champions,
 )
 from ringrift.cluster.state.commands import AddWork, Command
 from ringrift.cluster.state.models import MAX_MATCHES, Model
@@ -32,10 +38,9 @@ from ringrift.cluster.state.work import (
 )
 from ringrift.engine.config import Config
 from ringrift.settings.schema import PipelineSettings
-from ringrift.stats.ladder import find_nearest_anchor, load_ladder
-from ringrift.stats.promotion import HEURISTIC, expected_win_rate
+from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.rating import ELO_PER_NAT, Rating
-from ringrift.wire.views import ModelsView, RatingView
+from ringrift.wire.views import ModelsView, ModelView, RatingView
 
 NAME = "rating-matches"
 TARGET_DURATION_S = 60.0
@@ -84,7 +89,10 @@ def schedule_rating_matches(
             continue
         available = [state.models.rows[sha256] for sha256 in state.available_models(unreachable)]
         frozen = [m for m in available if m.config == config and m.verdict is not None]
-        planned = _plan_match(state, config, frozen, ratings, settings)
+        references: list[ModelView] = []
+        if is_mature(state, config, settings):
+            references = list_playable_champions(state, models, config, unreachable)
+        planned = _plan_match(state, config, frozen, references, ratings, settings)
         if planned and (placed := place_matches(state, [planned], unreachable)):
             return placed
     return []
@@ -103,15 +111,19 @@ def _plan_match(
     state: ClusterState,
     config: str,
     frozen: Sequence[Model],
+    references: Sequence[ModelView],
     ratings: Ratings,
     settings: PipelineSettings,
 ) -> AddWork | None:
-    """Return the most valuable match of a model among `frozen`, if the budget covers it."""
+    """Return the most valuable match of a model among `frozen`, if the budget covers it.
+
+    `references` has the champions that replace the anchors for the models in their range.
+    """
     champion = state.configs.rows[config].champion
     champions = [model for model in frozen if model.promoted or model.sha256 == champion]
     pairings = [
-        *_list_pairings(state, champions, ratings, settings.rating_precision),
-        *_list_curve_pairings(state, frozen, ratings),
+        *_list_pairings(state, champions, references, ratings, settings.rating_precision),
+        *_list_curve_pairings(state, frozen, references, ratings),
     ]
     best = max(pairings, default=None)
     if best is None:
@@ -139,17 +151,12 @@ def build_rating_match(
         opponent=opponent,
         openings=openings,
         simulations=choose_match_simulations(state, model.config, settings),
-        first_opening=_count_rating_openings(model, opponent),
+        first_opening=count_rating_openings(model, opponent),
         rating=rating,
     )
     relative_length = max(1, openings / settings.evaluation_openings)
     factor = settings.timeout_factor * relative_length
     return build_evaluation_item(model.config, work, settings, factor)
-
-
-def _count_rating_openings(model: Model, opponent: str) -> int:
-    played = model.matches.get(RATING_PREFIX + opponent)
-    return 0 if played is None else sum(played.histogram)
 
 
 def _estimate_seconds_per_opening(models: Sequence[Model]) -> float:
@@ -161,24 +168,33 @@ def _estimate_seconds_per_opening(models: Sequence[Model]) -> float:
 
 
 def _list_pairings(
-    state: ClusterState, champions: Sequence[Model], ratings: Ratings, precision: float
+    state: ClusterState,
+    champions: Sequence[Model],
+    references: Sequence[ModelView],
+    ratings: Ratings,
+    precision: float,
 ) -> Iterator[Pairing]:
     """Yield the useful matches of current and former champions."""
     for model in champions:
         rating = ratings.get(model.sha256)
         if rating is None or model.rolled_back or len(model.matches) >= MAX_MATCHES:
             continue
-        anchor = _choose_anchor(state, model, rating)
+        fixed = choose_champion(references, model.generation, rating.elo)
+        fixed = fixed or choose_anchor(model, rating.elo)
         is_current = model.sha256 == state.configs.rows[model.config].champion
-        # However precise a rating seems, only a match against a fixed player can confirm it.
-        if is_current and _count_rating_openings(model, anchor) < MIN_MATCH_OPENINGS:
-            yield Pairing(math.inf, model.sha256, anchor)
+        # However precise a rating seems, only a match against a fixed player can confirm it. The
+        # oldest reference needs that too, because it ties its successors to the anchors.
+        is_oldest = any(it.sha256 == model.sha256 for it in references[:1])
+        if (is_current or is_oldest) and count_rating_openings(
+            model, fixed.name
+        ) < MIN_MATCH_OPENINGS:
+            yield Pairing(math.inf, model.sha256, fixed.name)
         if _is_settled(model, rating, precision):
             continue
         weight = CHAMPION_WEIGHT if is_current else 1
         others = [(other.sha256, ratings.get(other.sha256)) for other in champions]
-        for opponent, known in ((anchor, load_ladder(model.config)[anchor]), *others):
-            is_exhausted = _count_rating_openings(model, opponent) >= MAX_PAIR_OPENINGS
+        for opponent, known in (fixed, *others):
+            is_exhausted = count_rating_openings(model, opponent) >= MAX_PAIR_OPENINGS
             if opponent == model.sha256 or is_exhausted:
                 continue
             reduction = _estimate_variance_reduction(model, rating, known)
@@ -187,7 +203,7 @@ def _list_pairings(
 
 
 def _list_curve_pairings(
-    state: ClusterState, frozen: Sequence[Model], ratings: Ratings
+    state: ClusterState, frozen: Sequence[Model], references: Sequence[ModelView], ratings: Ratings
 ) -> Iterator[Pairing]:
     """Yield a match for each untested model that is a step beyond its track's last point."""
     for model in frozen:
@@ -200,17 +216,9 @@ def _list_curve_pairings(
         has_grown = model.games_seen > CURVE_STEP * last.games_seen
         is_due = has_grown or model.at_ms - last.at_ms >= MAX_CURVE_GAP_MS
         if is_due and model.generation > last.generation:
-            anchor = _choose_anchor(state, last, ratings[last.sha256])
-            yield Pairing(_UNRATED_VARIANCE + model.generation, model.sha256, anchor)
-
-
-def _choose_anchor(state: ClusterState, model: Model, rating: RatingView) -> str:
-    """Return the fixed player against which a game says most about a model."""
-    if rating.elo is None:
-        return HEURISTIC
-    # Ratings omit a model's matches against the heuristic once it has played an anchor.
-    is_anchored = any(_count_rating_openings(model, name) for name in ANCHOR_SIMULATIONS)
-    return find_nearest_anchor(model.config, rating.elo, heuristic=not is_anchored)
+            elo = ratings[last.sha256].elo
+            fixed = choose_champion(references, model.generation, elo) or choose_anchor(last, elo)
+            yield Pairing(_UNRATED_VARIANCE + model.generation, model.sha256, fixed.name)
 
 
 def _is_settled(model: Model, rating: RatingView, precision: float) -> bool:

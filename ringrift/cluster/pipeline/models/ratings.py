@@ -55,7 +55,7 @@ ANCHOR = HEURISTIC
 ANCHOR_ELO = HEURISTIC_ELO
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
 SERVED_STRETCH = 1.25
-"""How much larger a lead is in a test, from even openings, than in a rating match."""
+"""How much larger a lead is from even openings than from those of the anchors' matches."""
 MATCH_CACHE_SIZE = 20_000
 """Number of cached match summaries. Matches are immutable, and each model has a few."""
 

@@ -24,7 +24,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
 
     def build_job(self, work: EvaluationWork, context: BuildContext) -> EvaluationJob:
         opponent_model = context.resolve(work.opponent) if work.has_model_opponent else None
-        is_served = work.is_title_test and _is_served(work, context.features)
+        is_served = work.has_model_opponent and _is_served(work, context.features)
         return EvaluationJob(
             config=context.config,
             run_id=context.run_id,
@@ -34,7 +34,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             simulations=work.budgets[0],
             opponent_simulations=work.budgets[1],
             threads=context.threads,
-            # Rating matches use unfiltered openings, like the matches against the anchor.
+            # The served search selects its own openings, and other rating matches filter none.
             judge=None if work.rating or is_served else opponent_model,
             seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
@@ -66,7 +66,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
 
 
 def _is_served(work: EvaluationWork, features: Features) -> bool:
-    """Return whether a test plays the served search. A panel keeps the search it opened with."""
+    """Return whether two models play the served search. A panel keeps the search it opened with."""
     return work.task.seed.startswith(SERVED_SEED_PREFIX) if work.task else features.served_tests
 
 

@@ -211,7 +211,7 @@ class Host(Worker):
         wait_s = costs.JOB_STARTUP_S + sum(
             map(self._download_model, (work.candidate, work.opponent))
         )
-        if work.is_title_test:
+        if work.has_model_opponent:
             size += work.openings * costs.MOVES_PER_OPENING * work.budgets[1]
         large = [name for name in (work.candidate, work.opponent) if self._is_gpu_model(name)]
         if not large:

@@ -12,7 +12,7 @@ from benchmarks.experiments.ratings import (
     measure_accuracy,
     rate_after,
 )
-from ringrift.cluster.pipeline.evaluation import tournament
+from ringrift.cluster.pipeline.evaluation import opponents, tournament
 from ringrift.cluster.pipeline.evaluation.budget import RATING_FRACTION, measure_core_time
 from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.cluster.state import commands as c
@@ -30,6 +30,7 @@ from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
 from ringrift.wire.actions import AddEvaluation
 from ringrift.wire.job import EvaluationJob, Weights
+from ringrift.wire.presets import LARGE_MODEL_BYTES
 from ringrift.wire.views import ModelView
 from tests.support.cluster.pipeline.evaluation import (
     is_within_budget,
@@ -321,3 +322,31 @@ def test_weak_champion_plays_no_match_that_ratings_would_omit() -> None:
     ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(14, 6, 0)))
     assert find_nearest_anchor(CONFIG, get_view(ledger, 10).rating.elo) == HEURISTIC
     assert [it.payload.opponent for it in schedule(ledger)] == ["anchor-2"]
+
+
+def test_mature_run_anchors_its_oldest_champion_however_precise_it_seems() -> None:
+    ledger = ledger_with_champions(3, selfplay_s=1_000_000)
+    oldest = ledger.state.models.rows[sha(10)]
+    ledger.do(tournament.build_rating_match(ledger.state, oldest, sha(11), 20, SETTINGS, "manual"))
+    play(ledger)
+    played = []
+    while commands := schedule(
+        ledger, replace(SETTINGS, deep_search_samples=1, rating_precision=1000.0)
+    ):
+        played += [(it.payload.candidate, it.payload.has_model_opponent) for it in commands]
+        play(ledger)
+    assert (sha(10), False) in played
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_old_champion_is_playable_unless_it_may_have_been_thinned(is_large: bool) -> None:
+    state = ledger_with_champions(12).state
+    first = state.models.rows[sha(10)]
+    assert sha(10) not in state.available_models(frozenset())
+    if is_large:
+        outcome = replace(first.training, bytes=LARGE_MODEL_BYTES)
+        state.models.rows[sha(10)] = replace(first, training=outcome)
+    view = build_models_view(snapshot_registry(state, {}), 0)
+    playable = opponents.list_playable_champions(state, view, CONFIG, frozenset())
+    assert (playable[0].sha256 == sha(10)) != is_large
+    assert opponents.list_playable_champions(state, view, CONFIG, set(first.holders)) == []
