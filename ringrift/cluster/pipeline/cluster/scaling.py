@@ -76,7 +76,10 @@ def _measure_simulation_rate(state: ClusterState, config: str) -> float:
 def _convert_to_scale(simulation_rate: float, settings: PipelineSettings) -> int:
     """Return a throughput as a multiple of the base rate, rounded down to a power of two."""
     decisions = simulation_rate / (settings.full_simulations * settings.full_fraction)
-    ratio = decisions / BASE_DECISIONS_PER_S
+    return _round_scale(decisions / BASE_DECISIONS_PER_S)
+
+
+def _round_scale(ratio: float) -> int:
     return min(MAX_SCALE, 1 << max(0, int(ratio).bit_length() - 1))
 
 
@@ -113,7 +116,10 @@ def scale_settings(
         # Games that training cannot use would only fill the disks. Rounding down keeps it busy.
         affordable = min(MAX_SURPLUS_SIMULATIONS, rate * settings.max_reuse / capacity)
         search = max(1, int(affordable / simulations))
-    samples = max(1, scale // search)
+    # A young run's rounds are short on any hardware, and a wider window would keep its worst games.
+    counted, _ = count_selfplay_samples(state, config, settings)
+    rounds = _round_scale(settings.new_samples_fraction * counted / settings.max_new_samples)
+    samples = max(1, min(scale // search, rounds))
     window = settings.window_start_samples
     return replace(
         settings,

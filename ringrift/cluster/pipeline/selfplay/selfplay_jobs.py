@@ -14,7 +14,10 @@ from ringrift.cluster.pipeline.selfplay.containment import compute_queue_allowan
 from ringrift.cluster.pipeline.selfplay.fair_share import FairShareScheduler
 from ringrift.cluster.pipeline.selfplay.opponents import FORMER_CHAMPIONS, add_former_champion
 from ringrift.cluster.pipeline.shared import scale_search_budget
-from ringrift.cluster.pipeline.training.training_jobs import needs_warm_start
+from ringrift.cluster.pipeline.training.training_jobs import (
+    compute_round_samples,
+    needs_warm_start,
+)
 from ringrift.cluster.state.commands import AddWork, Command, SetConfigMode
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import (
@@ -30,6 +33,10 @@ QUEUE_RESERVE = 100
 STOP_AT = 500
 RESUME_AT = 200
 """High and low watermarks on the number of pending items."""
+MAX_ITEMS_PER_ROUND = 16
+"""With this limit, short items add about 1,000 shards to a run, however many slots play."""
+MIN_ITEM_GAMES = 16
+"""A shorter item would spend much of its time on starting."""
 
 NAME = "populator"
 
@@ -84,7 +91,8 @@ class SelfplayScheduler:
         if missing <= 0 or not shares.views:
             return commands
         largest = {
-            config: _build_largest_item(state, config, settings, shares) for config in shares.views
+            config: _build_largest_item(state, config, settings, shares, slots)
+            for config in shares.views
         }
         payloads = {config: _get_payload(item) for config, item in largest.items()}
         turns = FairShareScheduler(state, shares, payloads, slots)
@@ -112,15 +120,30 @@ class SelfplayScheduler:
 
 
 def _build_largest_item(
-    state: ClusterState, config: str, settings: PipelineSettings, shares: Shares
+    state: ClusterState, config: str, settings: PipelineSettings, shares: Shares, slots: int
 ) -> AddWork:
     """Build a full-size self-play item, with a teacher if the configuration needs a warm start."""
+    max_games = _limit_games(state, config, settings, slots * shares.views[config].wanted)
     settings = scale_settings(state, config, settings)
+    if settings.scale_with_throughput and max_games < settings.selfplay_games_per_item:
+        settings = replace(settings, selfplay_games_per_item=max_games)
     options = _build_options(settings, compute_temperature_boost(shares.loops, config))
     work = build_selfplay_item(config, settings, options, deep=is_mature(state, config, settings))
     if needs_warm_start(state, config, settings):
         return replace(work, payload=replace(work.payload, teacher=settings.warm_start))
     return work
+
+
+def _limit_games(state: ClusterState, config: str, settings: PipelineSettings, slots: float) -> int:
+    """Return the size at which the items of `slots` slots add up to one training round.
+
+    An item keeps its model. If the running items were longer than a round, many slots would play
+    their games with older models than a single slot does, and learn less from them.
+    """
+    totals = state.shards.selfplay_totals_for(config)
+    samples = compute_round_samples(state, config, settings)
+    games = max(settings.selfplay_games_per_item, samples * totals.games / max(1, totals.full_rows))
+    return max(MIN_ITEM_GAMES, round(games / min(MAX_ITEMS_PER_ROUND, max(1, slots))))
 
 
 def _get_payload(item: AddWork) -> SelfplayWork:

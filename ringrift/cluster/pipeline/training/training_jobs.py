@@ -163,7 +163,7 @@ def _is_training_due(
         return False
     newest = next(iter_track(state, config, track), None)
     last_job = max(items[-1].id if items else 0, 0 if newest is None else newest.item)
-    required = _compute_threshold(state, config, settings)
+    required = compute_round_samples(state, config, settings)
     return _count_samples_since(state, config, last_job, required) >= required
 
 
@@ -191,14 +191,14 @@ def compute_required_new_samples(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> int:
     """Return the number of new samples that the next training job requires."""
-    threshold = _compute_threshold(state, config, settings)
+    threshold = compute_round_samples(state, config, settings)
     shortfall = estimate_shortfall(state, config, settings)
     if shortfall is None:
         return threshold
     return max(threshold, count_new_samples(state, config) + shortfall.samples)
 
 
-def _compute_threshold(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+def compute_round_samples(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the new samples that the regular schedule requires."""
     available = state.shards.totals_for(config).full_rows
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
@@ -303,7 +303,7 @@ def plan_training_job(
     track = training_track(job)
     plateaus = 0 if reference is None else count_plateaus(state, reference, track, job.rows_seen)
     job = scale_learning_rate(state, settings, job, network, plateaus)
-    required = _compute_threshold(state, row.name, settings)
+    required = compute_round_samples(state, row.name, settings)
     work = AddWork(
         config=row.name,
         priority=TRAINING_PRIORITY,

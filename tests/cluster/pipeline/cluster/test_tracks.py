@@ -188,6 +188,8 @@ def test_weaker_architecture_gets_less_training():
 def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_fraction, scale):
     cluster = Cluster()
     settings = PipelineSettings(full_fraction=full_fraction, deep_search_samples=0)
+    for _ in range(3):
+        cluster.play(games=10**6, full_rows=10**7, decisions=10**7)
     cluster.ledger.clock_offset_ms += 3_600_000
     for _ in range(25):
         cluster.ledger.clock_offset_ms += 30_000
@@ -201,3 +203,15 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_
     assert scaled.window_start_samples == min(250_000, 20_000 * scale)
     fixed = replace(settings, scale_with_throughput=False)
     assert scale_settings(cluster.state, CONFIG, fixed) == fixed
+
+
+@pytest.mark.parametrize(("samples", "scale"), [(100_000, 1), (300_000, 2), (1_000_000, 4)])
+def test_young_run_scales_only_as_far_as_its_rounds_have_grown(samples, scale):
+    cluster = Cluster()
+    cluster.ledger.clock_offset_ms += 3_600_000
+    for _ in range(3):
+        cluster.ledger.clock_offset_ms += 30_000
+        quality = ShardQuality(120, 0.5, 0)
+        cluster.play(games=samples // 20, full_rows=samples, decisions=samples, quality=quality)
+    scaled = scale_settings(cluster.state, CONFIG, PipelineSettings(deep_search_samples=0))
+    assert (scaled.max_new_samples, scaled.window_start_samples) == (40_000 * scale, 20_000 * scale)
