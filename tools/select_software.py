@@ -19,13 +19,20 @@ from ringrift.deploy.agent.software import is_index_reachable
 CONSTRAINTS = Path(__file__).parents[1] / "constraints.txt"
 
 
+def find_installed_torch() -> str | None:
+    """Return the installed PyTorch's version, such as 2.13.0+cpu."""
+    with suppress(metadata.PackageNotFoundError):
+        return metadata.version("torch")
+    return None
+
+
 def can_use_cpu_build() -> bool:
     """Return whether a machine without a GPU should get the CPU build."""
     if shutil.which("sbatch"):  # A Slurm login node's installation also serves its GPU jobs.
         return False
-    with suppress(metadata.PackageNotFoundError):
+    if (installed := find_installed_torch()) is not None:
         # An installed build stays, so that a flapping index causes no reinstallation.
-        return metadata.version("torch").endswith(f"+{builds.CPU}")
+        return installed.endswith(f"+{builds.CPU}")
     return is_index_reachable(os.environ, builds.CPU, "PIP_NO_INDEX")
 
 
@@ -47,7 +54,9 @@ def main(topic: str) -> int:
     if software.build != builds.DEFAULT:
         version = builds.find_torch_version(CONSTRAINTS.read_text(encoding="utf-8"))
         assert version is not None
-        print(*builds.list_pip_arguments(software.build, version))
+        # pip asks an extra index for every package, which takes minutes if it is unreachable.
+        if find_installed_torch() != f"{version}+{software.build}":
+            print(*builds.list_pip_arguments(software.build, version))
     return 0
 
 

@@ -120,12 +120,15 @@ def test_offline_makefile_needs_another_index_only_for_a_gpu(gpus, expected):
     assert output.strip().removeprefix(f"--extra-index-url {builds.INDEX_URL}") == expected
 
 
-@pytest.mark.parametrize("case", ["laptop", "login node", "offline", "has CUDA build"])
+INSTALLED = {"CUDA build": "2.13.0", "CPU build": "2.13.0+cpu", "old CPU build": "2.9.1+cpu"}
+
+
+@pytest.mark.parametrize("case", ["laptop", "login node", "offline", *INSTALLED])
 def test_makefile_selects_the_cpu_build_without_a_gpu(case, monkeypatch, capsys):
     def read_version(name: str) -> str:
-        if case != "has CUDA build":
+        if case not in INSTALLED:
             raise metadata.PackageNotFoundError(name)
-        return "2.13.0"
+        return INSTALLED[case]
 
     machine = builds.Machine("linux", "x86_64")
     monkeypatch.setattr(select_software, "detect_machine", lambda _: machine)
@@ -133,4 +136,4 @@ def test_makefile_selects_the_cpu_build_without_a_gpu(case, monkeypatch, capsys)
     monkeypatch.setattr(select_software.shutil, "which", lambda _: case == "login node")
     monkeypatch.setattr(metadata, "version", read_version)
     assert select_software.main("torch") == 0
-    assert capsys.readouterr().out.strip().endswith("+cpu") == (case == "laptop")
+    assert capsys.readouterr().out.strip().endswith("+cpu") == (case in ("laptop", "old CPU build"))
