@@ -18,6 +18,7 @@ from ringrift.cluster.state.work import EvaluationWork, Needs, SelfplayOptions
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.wire.job import GameStats, ShardQuality
+from ringrift.wire.presets import TRUNKS
 from ringrift.wire.raft import Entry
 from tests.support.cluster.state.cluster import (
     CLUSTER_ID,
@@ -326,6 +327,28 @@ def build_format_19_search() -> list[Entry]:
     return ledger.entries
 
 
+def build_format_19_models() -> list[Entry]:
+    """Format 19: an import that continues its training, and a served rating match against it."""
+    ledger = make_ledger(19)
+    imported = c.ImportNetwork(
+        config=CONFIG,
+        model=sha(4),
+        bytes=5_000,
+        parent=None,
+        state=None,
+        source="run",
+        architecture=TRUNKS["scout"],
+        by="n",
+        earlier_games=5_000,
+    )
+    ledger.do(imported)
+    model = ledger.publish(5)
+    ledger.do(c.SetChampion(config=CONFIG, model=model, reason="test", by="n"))
+    item = ledger.add(EvaluationWork(model, sha(4), 20, 32, None, 0, "automatic"), priority=1000)
+    ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=match(2, 10, 8)))
+    return ledger.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -388,5 +411,6 @@ if __name__ == "__main__":
         "format-18": build_format_18,
         "format-19": build_format_19,
         "format-19-search": build_format_19_search,
+        "format-19-models": build_format_19_models,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -20,7 +20,7 @@ from ringrift.cluster.state.results import Done
 from ringrift.cluster.state.snapshot import Loader
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.table import encode_row
-from ringrift.cluster.state.work import Needs
+from ringrift.cluster.state.work import RATING_PREFIX, Needs, ServedOutcome
 from ringrift.engine.config import Config
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.blobs import BlobStore
@@ -356,6 +356,18 @@ def test_format_19_log_keeps_the_search_rule_of_selfplay(tmp_path: Path) -> None
     (item,) = state.work.pending()
     assert item.payload.rule == "best-first"
     assert state.digest() == "14e4087e3ca4cabd035e05da61a24ea8b0035f473b6ffcc540d2f9623cfdeb26"
+
+
+def test_format_19_log_keeps_a_continued_import_and_a_served_match(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-19-models", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    imported, trained = state.models.for_config(CONFIG)
+    assert imported.imported.earlier_games == 5_000
+    assert isinstance(trained.matches[RATING_PREFIX + imported.sha256], ServedOutcome)
+    assert state.digest() == "8a23e75c7c36078d6e8a6ea29b52e6e2d4639cb169ac2bdd013a430297de8a86"
 
 
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
