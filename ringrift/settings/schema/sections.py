@@ -357,8 +357,8 @@ class PipelineSettings(Section, frozen=True):
     scale_with_throughput: Annotated[
         bool,
         Meta(
-            description="adapt the training interval, window, item size and search budget to "
-            "self-play throughput, and the learning rate to batch and network size"
+            description="adapt the training interval, window, item and shard size and search "
+            "budget to self-play throughput, and the learning rate to batch and network size"
         ),
     ] = True
     transfer: Annotated[

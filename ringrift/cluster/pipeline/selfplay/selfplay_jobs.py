@@ -1,5 +1,6 @@
 """Keep enough self-play work queued to fill every slot in the cluster."""
 
+import math
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
@@ -14,10 +15,7 @@ from ringrift.cluster.pipeline.selfplay.containment import compute_queue_allowan
 from ringrift.cluster.pipeline.selfplay.fair_share import FairShareScheduler
 from ringrift.cluster.pipeline.selfplay.opponents import FORMER_CHAMPIONS, add_former_champion
 from ringrift.cluster.pipeline.shared import scale_search_budget
-from ringrift.cluster.pipeline.training.training_jobs import (
-    compute_round_samples,
-    needs_warm_start,
-)
+from ringrift.cluster.pipeline.training.training_jobs import compute_round_samples, needs_warm_start
 from ringrift.cluster.state.commands import AddWork, Command, SetConfigMode
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import (
@@ -33,10 +31,8 @@ QUEUE_RESERVE = 100
 STOP_AT = 500
 RESUME_AT = 200
 """High and low watermarks on the number of pending items."""
-MAX_ITEMS_PER_ROUND = 16
-"""With this limit, short items add about 1,000 shards to a run, however many slots play."""
-MIN_ITEM_GAMES = 16
-"""A shorter item would spend much of its time on starting."""
+MAX_SHARDS_PER_ROUND = 16
+"""With this limit, small shards add about 1,000 to a run's index, however many slots play."""
 
 NAME = "populator"
 
@@ -123,10 +119,10 @@ def _build_largest_item(
     state: ClusterState, config: str, settings: PipelineSettings, shares: Shares, slots: int
 ) -> AddWork:
     """Build a full-size self-play item, with a teacher if the configuration needs a warm start."""
-    max_games = _limit_games(state, config, settings, slots * shares.views[config].wanted)
+    max_games = _limit_shard(state, config, settings, slots * shares.views[config].wanted)
     settings = scale_settings(state, config, settings)
-    if settings.scale_with_throughput and max_games < settings.selfplay_games_per_item:
-        settings = replace(settings, selfplay_games_per_item=max_games)
+    if settings.scale_with_throughput and max_games < settings.games_per_shard:
+        settings = replace(settings, games_per_shard=max_games)
     options = _build_options(settings, compute_temperature_boost(shares.loops, config))
     work = build_selfplay_item(config, settings, options, deep=is_mature(state, config, settings))
     if needs_warm_start(state, config, settings):
@@ -134,16 +130,17 @@ def _build_largest_item(
     return work
 
 
-def _limit_games(state: ClusterState, config: str, settings: PipelineSettings, slots: float) -> int:
-    """Return the size at which the items of `slots` slots add up to one training round.
+def _limit_shard(state: ClusterState, config: str, settings: PipelineSettings, slots: float) -> int:
+    """Return the shard size at which `slots` slots together buffer one training round's games.
 
-    An item keeps its model. If the running items were longer than a round, many slots would play
-    their games with older models than a single slot does, and learn less from them.
+    With larger shards, training would receive several rounds concurrently. A young run would then
+    improve its model less often than on a single slot, and learn less from the same games.
     """
     totals = state.shards.selfplay_totals_for(config)
     samples = compute_round_samples(state, config, settings)
-    games = max(settings.selfplay_games_per_item, samples * totals.games / max(1, totals.full_rows))
-    return max(MIN_ITEM_GAMES, round(games / min(MAX_ITEMS_PER_ROUND, max(1, slots))))
+    games = max(settings.games_per_shard, samples * totals.games / max(1, totals.full_rows))
+    # The first items of a large cluster are all queued before any game, and would flood the index.
+    return math.ceil(max(slots / 2, games / min(MAX_SHARDS_PER_ROUND, max(1, slots))))
 
 
 def _get_payload(item: AddWork) -> SelfplayWork:

@@ -112,7 +112,7 @@ def measure_claimed_odds(cluster: FeedbackCluster) -> float:
     join = join_command("large", member.boot + 1 if member else 1)
     boot_record = replace(join.boot_record, abilities=replace(make_abilities(), slots=96, cores=96))
     cluster.ledger.do(replace(join, boot_record=boot_record))
-    cluster.configure(selfplay_games_per_item=512, scale_with_throughput=False)
+    cluster.configure(selfplay_games_per_item=512)
     cluster.run_controller("populator")
     games = Counter[str]()
     for number in cluster.ledger.claim(100, "large", boot_record.boot).items:

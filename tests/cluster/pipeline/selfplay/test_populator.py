@@ -48,7 +48,7 @@ def test_new_configuration_is_activated_before_work_is_queued() -> None:
     assert [type(command) for command in planned] == [c.AddWork, c.AddWork]
     first = planned[0]
     assert isinstance(first, c.AddWork) and isinstance(first.payload, SelfplayWork)
-    assert (first.config, first.payload.games, first.payload.weights) == (CONFIG, 32, None)
+    assert (first.config, first.payload.games, first.payload.weights) == (CONFIG, 64, None)
 
 
 def test_selfplay_queue_is_filled_only_to_its_target() -> None:
@@ -157,14 +157,14 @@ def test_timeout_depends_on_kind_and_board(kind: work.Kind, config: str, seconds
 
 @pytest.mark.parametrize(
     ("played", "slots", "games"),
-    [(0, 1, 128), (0, 4, 32), (0, 16, 16), (10_000, 1, 128), (8_000, 16, 50), (8_000, 900, 50)],
+    [(0, 1, 128), (0, 4, 32), (0, 16, 8), (0, 900, 128), (8_000, 16, 50), (8_000, 64, 50)],
 )
-def test_running_items_add_up_to_one_training_round(played: int, slots: int, games: int) -> None:
+def test_buffered_games_add_up_to_one_training_round(played: int, slots: int, games: int) -> None:
     ledger = Ledger.bootstrap()
     if played:
         rows = 20 * played
         facts = msgspec.structs.replace(shard(1), games=played, full_rows=rows, decisions=rows)
         ledger.do(c.RegisterShard(item=1, claim=1, shard=facts))
-    assert populate(ledger.state, PipelineSettings(), slots)[0].payload.games == games
+    assert populate(ledger.state, PipelineSettings(), slots)[0].payload.games_per_shard == games
     fixed = PipelineSettings(scale_with_throughput=False)
-    assert populate(ledger.state, fixed, slots)[0].payload.games == 128
+    assert populate(ledger.state, fixed, slots)[0].payload.games_per_shard == 128
