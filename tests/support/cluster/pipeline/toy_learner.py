@@ -270,11 +270,8 @@ class ToyLearner:
         self.files += 1
         match item.payload:
             case SelfplayWork(games=games) as work:
-                rows = games * self.curves[item.config].rows
-                facts = replace(shard(self.files, games=games), config=item.config, full_rows=rows)
-                facts = replace(facts, decisions=max(facts.decisions, rows))
-                facts = self.with_quality(facts, (work.options or SelfplayOptions()).temperature)
-                self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
+                for first in range(0, games, work.games_per_shard):
+                    self.register(item, claim, min(work.games_per_shard, games - first))
                 outcome: Outcome = SelfplayOutcome(games, 15 * games, 1.0)
             case TrainingWork() as work:
                 model = self.models[sha(self.files)] = self.train(item.config, work)
@@ -290,6 +287,14 @@ class ToyLearner:
         assert item.claim is not None
         outcome = replace(outcome, seconds=max(1.0, self.now + 1 - item.claim.at_ms / 1000))
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
+
+    def register(self, item: Item, claim: int, games: int) -> None:
+        self.files += 1
+        rows = games * self.curves[item.config].rows
+        facts = replace(shard(self.files, games=games), config=item.config, full_rows=rows)
+        facts = replace(facts, decisions=max(facts.decisions, rows))
+        facts = self.with_quality(facts, (item.payload.options or SelfplayOptions()).temperature)
+        self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
 
     def train(self, config: str, work: TrainingWork) -> ToyModel:
         # Strategies are compared on equal luck: each generation has its own random numbers.
