@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import chdir
 from pathlib import Path
 from typing import Any, Final
@@ -53,6 +53,7 @@ class CaseJobs:
         answers: The fingerprints of all results so far.
         stop_at: The number of games or samples after which jobs stop.
         next_model: The model that a reloadable job is asked to switch to.
+        on_progress: Called with each report of a job's games or samples.
     """
 
     def __init__(self, run_job: RunJob, directory: Path, config: str, seed: int) -> None:
@@ -65,6 +66,11 @@ class CaseJobs:
         self.answers: list[Answer] = []
         self.stop_at = math.inf
         self.next_model: Weights | None = None
+        self.on_progress: Callable[[Progress], None] = lambda _: None
+
+    def keep_facts(self, facts: Mapping[str, bool]) -> None:
+        """Replace the answers so far, which depend on rounding, by facts that must be true."""
+        self.answers = [Answer(f"whether {fact}", str(holds)) for fact, holds in facts.items()]
 
     def transfer(self, source: Weights = ANCHOR, config: str = ladder.MODEL_CONFIG) -> Weights:
         """Convert a model for `config` to the case's configuration."""
@@ -94,12 +100,12 @@ class CaseJobs:
         _, lines = self._run(replace(job, **options))
         return self._add_shards(lines)
 
-    def match(self, candidate: Weights, opponent: Weights | str, **options: Any) -> None:
-        """Play a match."""
+    def match(self, candidate: Weights, opponent: Weights | str, **options: Any) -> object:
+        """Play a match, and return its result."""
         job = EvaluationJob(
             self.config.name, self._run_id, candidate, opponent, openings=1, simulations=2
         )
-        self._run(replace(job, **options))
+        return self._run(replace(job, **options))[0]
 
     def train(self, parent: Weights | None = ANCHOR, **options: Any) -> TrainingDone | None:
         """Train for three steps. Return None if the job was stopped."""
@@ -162,6 +168,7 @@ class CaseJobs:
                 lines.append(line)
             elif line.unit in (GAMES_UNIT, SAMPLES_UNIT):
                 progress.append(line)
+                self.on_progress(line)
 
         # Each reading advances the clock, so jobs report the same steps on any machine.
         context = JobContext(

@@ -16,6 +16,7 @@ from ringrift.engine.baselines import BASELINES, HEURISTIC_NAME, RANDOM_NAME
 from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import BOARDS, CONFIGS, Config
 from ringrift.train.base.model_export import inspect_model_file
+from ringrift.train.check import long_jobs
 from ringrift.train.check.answers import Answer
 from ringrift.train.check.case_jobs import BATCH_SIZE, CaseJobs
 from ringrift.train.check.workloads import ANCHOR, GAMES, RunJob
@@ -100,6 +101,9 @@ def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
     yield Case("match against the built-in model", _play_builtin_model)
     yield Case("served match", _play_served_match)
     yield Case("transfer from square8_4p", _transfer_back)
+    yield Case("late training", long_jobs.check_training)
+    yield Case("late self-play", long_jobs.check_selfplay)
+    yield Case("late match", long_jobs.check_match)
 
 
 def _cover(registry: Mapping[str, Collection[object]]) -> Iterator[str]:
