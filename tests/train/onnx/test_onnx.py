@@ -2,6 +2,8 @@
 
 import pickle
 import random
+import subprocess
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -180,6 +182,14 @@ def test_own_graph_plays_a_match(tmp_path: Path) -> None:
     path = save_graph(tmp_path / "own.onnx")
     done = ringrift("match", "--model", path, "--against", "random-1", *options)
     assert done.returncode == 0 and "Verdict" in done.stdout, done.stderr
+
+
+@pytest.mark.extended
+def test_own_graph_plays_a_game_in_the_terminal(tmp_path: Path) -> None:
+    seats = f"{save_graph(tmp_path / 'own.onnx')},random"
+    command = [sys.executable, "-m", "ringrift", "play", "--seats", seats, "--simulations", "2"]
+    done = subprocess.run([*command, "--seed", "1"], input="", capture_output=True, text=True)
+    assert done.returncode == 0 and " won by " in done.stdout, done.stderr
 
 
 @pytest.mark.parametrize(
