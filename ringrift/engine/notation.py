@@ -43,7 +43,7 @@ def get_board_name(t: Tables) -> str:
     return _find_board_by_size(t.cells)
 
 
-_FIELDLESS_MOVES = {
+FIELDLESS_MOVES = {
     moves.SKIP_PLACEMENT: "skip_placement",
     moves.NO_PLACEMENT: "no_placement_action",
     moves.SWAP_SIDES: "swap_sides",
@@ -71,7 +71,7 @@ _GRAMMAR: dict[str, tuple[tuple[str, ...], ...]] = {
     "eliminate_rings_from_stack": (("line|territory|recovery", "c"),),
     "choose_territory_option": (("l",),),
     "forced_elimination": (("c",),),
-    **dict.fromkeys(_FIELDLESS_MOVES.values(), ((),)),
+    **dict.fromkeys(FIELDLESS_MOVES.values(), ((),)),
 }
 
 
@@ -117,8 +117,8 @@ def format_move(t: Tables, s: Row, move: int, scratch: Scratch | None = None) ->
     if kind in (moves.CAPTURE_FIRST, moves.CAPTURE_NEXT):
         word = "overtaking_capture" if kind == moves.CAPTURE_FIRST else "continue_capture_segment"
         return f"{word} {names[a]} {names[field_c(move)]} {names[b]}"
-    if kind in _FIELDLESS_MOVES:
-        return _FIELDLESS_MOVES[kind]
+    if kind in FIELDLESS_MOVES:
+        return FIELDLESS_MOVES[kind]
     if moves.RECOVER_LINE <= kind <= moves.RECOVER_STRIKE:
         return _format_recovery(t, names, kind, move)
     if moves.LINE <= kind <= moves.LINE_WINDOW:

@@ -68,10 +68,10 @@ def build_record(
 class RecordBuilder:
     """Builds the records of games that share a start, without labels. It is not thread-safe."""
 
-    def __init__(self, start: Start) -> None:
+    def __init__(self, start: Start, recorder: type[StepRecorder] = StepRecorder) -> None:
         self._start = start
         self._first = start.game()
-        self._recorder = StepRecorder(self._first.tables)
+        self._recorder = recorder(self._first.tables)
 
     def build(self, moves: list[str]) -> dict[str, Any]:
         """Return a game's record. Raises `EngineError` if a move is illegal."""

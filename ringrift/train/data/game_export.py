@@ -17,6 +17,7 @@ from ringrift.engine.config import Config, EngineError
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.state import SEAT, tables_for
 from ringrift.engine.trace import RecordBuilder, new_start
+from ringrift.train.data.export_steps import CompiledStepRecorder
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, has_baseline
 from ringrift.wire.files import ShardView
@@ -52,7 +53,7 @@ def write_records(file: BinaryIO, games: Games) -> None:
 
 
 def _create_builder(config: str, swap: bool) -> RecordBuilder:
-    return RecordBuilder(new_start(config, swap))
+    return RecordBuilder(new_start(config, swap), CompiledStepRecorder)
 
 
 def write_arrays(file: BinaryIO, games: Games, config: Config, scratch: Path) -> None:
