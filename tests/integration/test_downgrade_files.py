@@ -26,9 +26,9 @@ import sys
 from pathlib import Path
 from ringrift.engine.config import Config
 from ringrift.node.raft.storage import Storage
-from ringrift.train.records import read_shard
-from ringrift.train.weights import load_weights
-from ringrift.base.disk import RealDisk
+from ringrift.train.data.shards import read_shard
+from ringrift.train.network.weights import load_weights
+from ringrift.node.runtime.disk import RealDisk
 
 log, cluster_id, digest, shard, model = sys.argv[1:]
 _, recovered = Storage.recover(RealDisk(Path(log)), cluster_id, "n")

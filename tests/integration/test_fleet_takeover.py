@@ -1,4 +1,4 @@
-"""The documented upgrade of a cluster that was started manually with version 0.1.0."""
+"""The documented upgrade of a cluster that was started manually with the previous release."""
 
 import shutil
 from collections.abc import Iterator
@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.cluster.state.formats import NEWEST
+from tests.integration.test_mixed_versions import RELEASE, RELEASE_FORMAT, RELEASE_VERSION
 from tests.support.integration.fleet_checks import (
     NAMES,
     VOTERS,
@@ -27,7 +28,6 @@ from tests.support.integration.servers import (
 )
 from tests.support.integration.wheels import ROOT, build_wheel, export_commit, modify_wheel
 
-RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
 HOSTS = {name: {"role": "voter" if name in VOTERS else "node"} for name in NAMES}
 
 

@@ -29,20 +29,17 @@ from tests.support.integration.mixed_cluster import Build, Cluster
 from tests.support.integration.wheels import export_commit
 from tests.support.paths import ROOT
 
-RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
+RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "f581561", "0.6.0", 18
 CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
 ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
-NEW_ACTIONS = {
-    "ApproveJoin",
-    "DenyJoin",
-    "DropGames",
-    "RecordAction",
-    "ReleaseNode",
-    "RevokeToken",
-    "TransferModel",
-}
+UNREACHABLE_ACTIONS = {"RecordAction", "ReleaseNode"}
+"""`test_fleet_operations.py` and `tests/node/test_panel_process.py` run these successfully.
+
+Only `fleet watch` records actions. Only a panel quarantines a node, and needs more than two workers.
+"""
+ONE_TIME_ACTIONS = {"ApproveJoin", "DenyJoin", "TransferModel"}
 READ_COMMANDS = (
     "status",
     "members",
@@ -179,6 +176,7 @@ def exercise_nodes(operator: Operator, serial: int) -> None:
     operator.run(f"circuits reset {worker}")
     operator.run("operator timing lan")
     operator.expect_refusal(f"operator raft transfer {worker}")
+    operator.expect_refusal(f"operator release {worker}")
     pid = cluster.nodes[worker].status().pid
     operator.run(f"restart {worker}")
     cluster.wait_for("the restart", lambda status: status.pid != pid)
@@ -207,6 +205,8 @@ def exercise_members(operator: Operator, serial: int) -> None:
 def exercise_settings(operator: Operator, serial: int) -> None:
     operator.run(f"config set pipeline.batch_size={100 + serial}")
     operator.run("config undo pipeline.batch_size")
+    operator.run("config set pipeline.undo_grace_s=7200")
+    operator.run("config unset pipeline.undo_grace_s")
     operator.expect_api_refusal(ShareSettings((("pipeline.batch_size", "0"),)), 400)
     operator.expect_refusal("pause square19_4p")
 
@@ -219,13 +219,11 @@ def exercise_models(operator: Operator, serial: int) -> None:
     path.write_bytes(weights)
     for file in (shard, path):
         operator.run(f"import {file}")
-        if operator.cli.name == "new":
-            assert "0 of 1 files imported" in operator.run(f"import {file}")
-        else:
-            operator.expect_refusal(f"import {file}")
+        assert "0 of 1 files imported" in operator.run(f"import {file}")
     champion = operator.state().configs.rows[CONFIG].champion
     operator.run(f"promote {CONFIG} {hashlib.sha256(weights).hexdigest()}")
     operator.expect_refusal(f"promote {CONFIG} 000000000000")
+    operator.expect_refusal(f"models transfer {CONFIG}")
     evaluate = f"work add {CONFIG} --kind evaluation --against {champion}"
     cancel_pending(operator, "evaluation")
     item = operator.queue(evaluate)
@@ -254,57 +252,43 @@ def exercise_work(operator: Operator, serial: int) -> None:
     operator.expect_refusal(f"work add {CONFIG} --kind training")
 
 
-def exercise_released_actions(operator: Operator, leader: str, serial: int) -> None:
-    """Run every action of the release. `serial` makes names and files unique to this round."""
+def exercise_tokens(operator: Operator, serial: int) -> None:
+    for flags in ("", "--reusable", "--ephemeral"):
+        token = operator.run(f"token create {flags}")
+        operator.run("token list")
+        operator.run(f"token revoke {token}")
+    operator.expect_refusal("token revoke 000000000000")
+    operator.expect_refusal("admit 0000-0000-0000")
+    operator.expect_refusal("admit 0000-0000-0000 --deny")
+
+
+def exercise_games(operator: Operator, serial: int) -> None:
+    operator.run(f"games drop --node {WORKERS[serial % 2]}")
+    operator.run(f"games undrop --node {WORKERS[serial % 2]}")
+    operator.expect_refusal("games drop --node unknown")
+
+
+def exercise_actions(operator: Operator, leader: str, serial: int) -> None:
+    """Run every repeatable action. `serial` makes names and files unique to this round."""
     elect(operator, leader)
     operator.run(f"pause {CONFIG}")
     for exercise in (
         exercise_settings,
         exercise_members,
+        exercise_tokens,
         exercise_models,
+        exercise_games,
         exercise_work,
         exercise_reads,
         exercise_nodes,
     ):
         exercise(operator, serial)
     operator.run(f"resume {CONFIG}")
-    assert operator.accepted >= ALL_ACTIONS - NEW_ACTIONS
-    # A healthy cluster accepts every valid request for a token or a timing profile.
-    not_refused = {"CreateToken", "SetTiming"}
-    if operator.cli.name == "new":  # It detects duplicate imports without sending an action.
-        not_refused |= {"ImportGames", "ImportNetwork"}
-    assert operator.refused >= ALL_ACTIONS - NEW_ACTIONS - not_refused
-
-
-def exercise_new_actions(operator: Operator) -> None:
-    """Each new command succeeds if the node and state format support it, and is refused if not."""
-    new_node = operator.node.build.name == "new"
-    new_format = active_format(operator.cluster) > RELEASE_FORMAT
-    token = operator.run("token create")
-    operator.run("config set pipeline.batch_size=99")
-    for command, supported in (
-        ("token list", new_node),
-        (f"token revoke {token}", new_node),
-        ("config unset pipeline.batch_size", new_node),
-        ("config set pipeline.undo_grace_s=7200", new_format),
-        ("token create --reusable", new_format),
-        ("token create --ephemeral", new_format),
-        ("games drop --node old-worker", new_format),
-        ("games undrop --node old-worker", new_format),
-        ("token revoke 000000000000", False),
-        ("admit 0000-0000-0000", False),
-        ("admit 0000-0000-0000 --deny", False),
-        ("games drop --node unknown", False),
-        (f"models transfer {CONFIG}", False),
-        ("operator release old-worker", False),
-    ):
-        if supported:
-            operator.run(command)
-        else:
-            assert operator.expect_refusal(command)
-    if new_node:
-        # Only `fleet watch` records actions, which `test_fleet_operations.py` checks.
-        assert operator.refused >= NEW_ACTIONS - {"RecordAction"}
+    assert operator.accepted >= ALL_ACTIONS - UNREACHABLE_ACTIONS - ONE_TIME_ACTIONS
+    # A healthy cluster accepts every valid request for a token or a timing profile, and the CLI
+    # detects duplicate imports without sending an action.
+    not_refused = {"CreateToken", "SetTiming", "ImportGames", "ImportNetwork", "RecordAction"}
+    assert operator.refused >= ALL_ACTIONS - not_refused
 
 
 def exercise_admission(operator: Operator, name: str) -> None:
@@ -371,9 +355,7 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
         elect(admin, leader)
         train_champion(admin)
         for cli, node in itertools.product((old, new), ("old", "new")):
-            exercise_released_actions(Operator(cluster, cli, node), leader, next(serials))
-        for node in ("old", "new"):
-            exercise_new_actions(Operator(cluster, new, node))
+            exercise_actions(Operator(cluster, cli, node), leader, next(serials))
         for cli, node in itertools.product((old, new), WORKERS):
             exercise_non_voter(Operator(cluster, cli, node))
         change_voters_and_timing(admin)
@@ -392,11 +374,8 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
         cluster.reinstall(name, new)
     cluster.wait_for("the newest format", lambda _: active_format(cluster) == formats.NEWEST)
     train_champion(admin)
-    exercise_new_actions(admin)
-    exercise_released_actions(Operator(cluster, old, "new"), "old", next(serials))
+    exercise_actions(Operator(cluster, old, "new"), "old", next(serials))
     transfer_champion(admin)
-    # Only an evaluation panel quarantines a node, and two workers are too few for a panel.
-    # `tests/node/test_panel_process.py` releases a quarantined node.
-    assert admin.accepted | signer.accepted >= NEW_ACTIONS - {"RecordAction", "ReleaseNode"}
+    assert admin.accepted | signer.accepted >= ONE_TIME_ACTIONS
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")

@@ -7,16 +7,13 @@ stdout, stderr and the actions that the command sent to a node.
 import json
 import runpy
 import sys
-from importlib.resources import files
 from pathlib import Path
 from unittest.mock import patch
 
 from ringrift.client import Client
 
 # In the source tree of an older build, `tests` is that build's own package.
-helpers = runpy.run_path(str(Path(__file__).parents[1] / "cli.py"))
-can_search = (files("ringrift") / "ops" / "cluster_search.py").is_file()
-ringrift = helpers["ringrift" if can_search else "run_main"]
+ringrift = runpy.run_path(str(Path(__file__).parents[1] / "cli.py"))["ringrift"]
 
 if __name__ == "__main__":
     for line in sys.stdin:

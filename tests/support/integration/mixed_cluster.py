@@ -35,7 +35,7 @@ command = ['{python}', '{job}', 'good', '1']
 [pipeline]
 selfplay_games_per_item = 32
 games_per_shard = 16
-fit_first_rows = 320
+min_new_samples = 320
 [peers]
 listen = "127.0.0.1"
 [discovery]
@@ -57,9 +57,7 @@ class Build:
     def __init__(self, name: str, source: Path, home: Path) -> None:
         self.name = name
         self.source = source
-        # Each build runs its own fake job, which older builds keep at another path.
-        jobs = (source / FAKE_JOB.relative_to(ROOT), source / "tests/node/fake_child.py")
-        self.fake_job = next(job for job in jobs if job.exists())
+        self.fake_job = source / FAKE_JOB.relative_to(ROOT)
         self._env = {
             "PATH": os.environ["PATH"],
             "HOME": str(home),
