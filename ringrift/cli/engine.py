@@ -141,7 +141,7 @@ def show(
     colored = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     columns = shutil.get_terminal_size((120, 40)).columns
     for line in render_position(state, tables, ("",) * tables.players, columns):
-        print(to_ansi(line, True) if colored else to_plain_text(line))
+        print(to_ansi(line) if colored else to_plain_text(line))
     if choices:
         print(
             f"seat {position.seat}, {position.phase}: "

@@ -63,12 +63,12 @@ _MIN_LOG_RATIO = -200.0
 """Smaller terms cannot affect a sum, and would lead to subnormal numbers, which are very slow."""
 
 
-def estimate_ratings(
+def estimate_jointly(
     matches: Sequence[Match],
     anchor: str,
     anchor_elo: float = 1200.0,
     ladder: Mapping[str, Rating] | None = None,
-) -> dict[str, Rating]:
+) -> RatingFit:
     """Estimate the ratings of one training run.
 
     Args:
@@ -80,15 +80,8 @@ def estimate_ratings(
             added to those of the players that depend on them.
 
     Returns:
-        A rating for the anchor and every player in `matches`, as for `fit_ratings`.
+        A rating for the anchor and every player in `matches`, and their covariance.
     """
-    return estimate_jointly(matches, anchor, anchor_elo, ladder).ratings
-
-
-def estimate_jointly(
-    matches: Sequence[Match], anchor: str, anchor_elo: float, ladder: Mapping[str, Rating] | None
-) -> RatingFit:
-    """Estimate ratings as `estimate_ratings` does, and keep their covariance."""
     played = [match for match in matches if match.games]
     players = {name for match in played for name in (match.a, match.b)} - {anchor}
     known = {

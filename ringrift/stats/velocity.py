@@ -1,4 +1,4 @@
-"""Estimate how fast a rating rises, and classify its pace and trend.
+"""Estimate how fast a rating rises, and classify its pace.
 
 Velocity is Elo per hour of compute time, so downtime does not lower it. Unknown values are None.
 """
@@ -16,7 +16,6 @@ FAST_ABOVE = 50.0
 """Velocity thresholds in Elo per hour."""
 
 Pace = Literal["unknown", "stalled", "plateau", "steady", "fast"]
-Trend = Literal["unknown", "plateauing", "accelerating", "stable", "decelerating"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,21 +89,3 @@ def pace(now: Velocity | None) -> Pace:
     if now.high < PLATEAU_BELOW:
         return "plateau"
     return "fast" if now.low > FAST_ABOVE else "steady"
-
-
-def trend(now: Velocity | None, before: Velocity | None) -> Trend:
-    """Classify the change in velocity between two non-overlapping periods.
-
-    The trend is "plateauing" if the current velocity is significantly below `PLATEAU_BELOW`. A
-    change within 1.96 standard errors is "stable".
-    """
-    if now is None:
-        return "unknown"
-    if now.high < PLATEAU_BELOW:
-        return "plateauing"
-    if before is None:
-        return "unknown"
-    change = now.elo_per_hour - before.elo_per_hour
-    if abs(change) <= NORMAL_95 * math.hypot(now.standard_error, before.standard_error):
-        return "stable"
-    return "accelerating" if change > 0 else "decelerating"

@@ -9,7 +9,7 @@ from ringrift.stats.curve import Checkpoint, measure_slope, smooth_leads, smooth
 from ringrift.stats.ladder import load_builtin_rating, load_ladder
 from ringrift.stats.promotion import expected_win_rate
 from ringrift.stats.rating import Match, Rating
-from ringrift.stats.selection import estimate_jointly, estimate_ratings
+from ringrift.stats.selection import estimate_jointly
 from ringrift.train.base.model_export import inspect_model_file
 
 
@@ -30,7 +30,7 @@ def test_error_of_a_difference_is_that_of_a_fit_anchored_at_either_player():
     errors = [fit.ratings[name].standard_error for name in "abcdex"]
     assert np.sqrt(np.diag(fit.compute_covariance("abcdex"))) == pytest.approx(errors)
     for player in "be":
-        direct = estimate_ratings(matches, player)
+        direct = estimate_jointly(matches, player).ratings
         expected = [direct[name].standard_error for name in "acdx"]
         assert fit.compute_gap_errors(player, "acdx") == pytest.approx(expected, rel=1e-3)
 

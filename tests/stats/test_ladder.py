@@ -14,7 +14,7 @@ from ringrift.engine.state import new_state, tables_for
 from ringrift.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.stats.promotion import HEURISTIC, expected_win_rate
 from ringrift.stats.rating import Match, Rating, fit_ratings
-from ringrift.stats.selection import estimate_ratings
+from ringrift.stats.selection import estimate_jointly
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.player import Position, baseline
 
@@ -35,7 +35,7 @@ def test_fixed_players_keep_their_ratings(seats: int):
 
 def test_calibration_error_is_added_to_the_match_error():
     matches = [play("m", "high", 0, 400), play("other", HEURISTIC, 0, 400)]
-    rated = estimate_ratings(matches, HEURISTIC, ladder=LADDER)
+    rated = estimate_jointly(matches, HEURISTIC, ladder=LADDER).ratings
     own_error = rated["other"].standard_error
     assert rated["m"].elo == pytest.approx(1700)
     assert rated["m"].standard_error == pytest.approx(math.hypot(own_error, 40))
@@ -45,22 +45,24 @@ def test_calibration_error_is_added_to_the_match_error():
 
 def test_model_without_a_path_to_the_ladder_is_unrated():
     matches = [play("m", "high", 0, 40), play("x", "uncalibrated", 0, 40)]
-    assert estimate_ratings(matches, HEURISTIC, ladder=LADDER)["x"].elo is None
+    assert estimate_jointly(matches, HEURISTIC, ladder=LADDER).ratings["x"].elo is None
 
 
 @pytest.mark.parametrize("wins", [0, 40])
 def test_one_sided_anchor_matches_give_a_finite_rating(wins: int):
     matches = [Match("m", name, 1, wins, 40) for name in (HEURISTIC, "low", "high")]
-    assert 0 < estimate_ratings(matches, HEURISTIC, ladder=LADDER)["m"].elo < 3_000
+    assert 0 < estimate_jointly(matches, HEURISTIC, ladder=LADDER).ratings["m"].elo < 3_000
 
 
 def test_anchor_match_corrects_a_chain_that_overstates_its_gains():
     """Five promotions gain 80 Elo each, but show 120 in long tests against their predecessors."""
     chain = [play("m0", HEURISTIC, 0, 400)]
     chain += [play(f"m{n + 1}", f"m{n}", 120, 2_000, early=True) for n in range(5)]
-    unanchored = estimate_ratings(chain, HEURISTIC, ladder=LADDER)["m5"]
+    unanchored = estimate_jointly(chain, HEURISTIC, ladder=LADDER).ratings["m5"]
     assert 150 < unanchored.elo - 1600 < 1.96 * unanchored.standard_error
-    anchored = estimate_ratings([*chain, play("m5", "high", -100, 120)], HEURISTIC, ladder=LADDER)
+    anchored = estimate_jointly(
+        [*chain, play("m5", "high", -100, 120)], HEURISTIC, ladder=LADDER
+    ).ratings
     assert anchored["m5"].elo == pytest.approx(1600, abs=20)
 
 
@@ -72,7 +74,7 @@ def test_saturated_heuristic_scores_do_not_lower_anchored_ratings():
         play("next", "m", 0, 600, seats=3, early=True),
         play("next", HEURISTIC, 100, 60, seats=3),
     ]
-    rated = estimate_ratings(matches, HEURISTIC, ladder=LADDER)
+    rated = estimate_jointly(matches, HEURISTIC, ladder=LADDER).ratings
     assert [rated[name].elo for name in ("m", "next")] == pytest.approx([1700, 1700], abs=10)
 
 
@@ -85,7 +87,7 @@ def test_heuristic_rates_the_models_that_no_anchor_can():
         Match("swept", "m", 1, 0, 40, early=True),
         play("swept", HEURISTIC, -200, 400),
     ]
-    rated = estimate_ratings(matches, HEURISTIC, ladder=LADDER)
+    rated = estimate_jointly(matches, HEURISTIC, ladder=LADDER).ratings
     elos = [rated[name].elo for name in ("early", "unlinked", "swept")]
     assert elos == pytest.approx([1150, 1300, 1000], abs=10)
 

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from ringrift.stats.velocity import Snapshot, Velocity, pace, trend, velocity
+from ringrift.stats.velocity import Snapshot, Velocity, pace, velocity
 
 
 def test_slope_is_weighted_by_precision():
@@ -28,7 +28,7 @@ def test_overdispersed_ratings_increase_velocity_standard_error():
 @pytest.mark.parametrize("snapshots", [[], [Snapshot(1, 2, 3)], [Snapshot(1, 2, 3)] * 3])
 def test_velocity_needs_two_distinct_times(snapshots: list[Snapshot]):
     assert velocity(snapshots) is None
-    assert pace(None) == trend(None, Velocity(1, 1)) == "unknown"
+    assert pace(None) == "unknown"
 
 
 def test_interval_has_95_percent_coverage():
@@ -57,21 +57,6 @@ def test_interval_has_95_percent_coverage():
 )
 def test_pace_is_classified_by_confidence_bounds(known: Velocity, expected: str):
     assert pace(known) == expected
-
-
-@pytest.mark.parametrize(
-    ("now", "before", "expected"),
-    [
-        (Velocity(40, 5), Velocity(80, 5), "decelerating"),
-        (Velocity(80, 5), Velocity(40, 5), "accelerating"),
-        (Velocity(50, 20), Velocity(40, 20), "stable"),
-        (Velocity(1, 2), Velocity(40, 5), "plateauing"),
-        (Velocity(40, 5), None, "unknown"),
-        (Velocity(1, 2), None, "plateauing"),
-    ],
-)
-def test_trend_requires_significant_change(now: Velocity, before: Velocity | None, expected: str):
-    assert trend(now, before) == expected
 
 
 def test_zero_standard_error_is_rejected():

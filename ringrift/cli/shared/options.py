@@ -101,11 +101,11 @@ def parse_config_name(name: str, option: str = "") -> str:
         return Config.parse(name.lower()).name
 
 
-def parse_hash_prefix(value: str, noun: str = "model hash", alternatives: str = "") -> str:
+def parse_hash_prefix(value: str, noun: str = "model hash") -> str:
     """Normalize a hexadecimal prefix."""
     digits = value.strip().lower()
     if not (4 <= len(digits) <= 64 and set(digits) <= set("0123456789abcdef")):
-        raise UserError(f"Invalid {noun} {value!r}: expected 4 to 64 hex digits{alternatives}")
+        raise UserError(f"Invalid {noun} {value!r}: expected 4 to 64 hex digits")
     return digits
 
 

@@ -26,7 +26,6 @@ from msgspec.structs import astuple
 NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Index = Annotated[int, msgspec.Meta(ge=1, le=2**53)]
 Reason = Annotated[str, msgspec.Meta(max_length=500)]
-Version = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Format = Annotated[int, msgspec.Meta(ge=1, le=1_000_000)]
 
 Actor = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]

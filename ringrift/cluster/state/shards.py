@@ -177,9 +177,9 @@ class Shards:
         archive = self._archive_totals.get(config, Totals())
         return Totals(*map(sub, astuple(self.totals_for(config)), astuple(archive)))
 
-    def by_age(self, config: str, *, archive: bool = True) -> list[str]:
+    def by_age(self, config: str) -> list[str]:
         """Return the hashes of a configuration's indexed shards, oldest first."""
-        return [sha256 for _, sha256 in self._get_order(config, archive=archive)]
+        return [sha256 for _, sha256 in self._get_order(config, archive=True)]
 
     def count(self, config: str, *, archive: bool = True) -> int:
         """Return the number of a configuration's indexed shards."""

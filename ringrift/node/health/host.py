@@ -5,7 +5,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 import psutil
 
 from ringrift.base.clock import BlockingRunner, Clock
@@ -20,7 +19,7 @@ from ringrift.settings.disk_space import DiskSpace, find_fullest_disk
 from ringrift.settings.schema import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.nvml import GpuReading, query_gpus
-from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, SoftState
+from ringrift.wire.peer import MAX_GPUS, SoftState
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import ProblemView
 
@@ -90,34 +89,6 @@ def diagnose_host(
         because = f"{open_files:,} files and connections are open; the limit is {open_file_limit:,}"
         return kinds.OPEN_FILES_HIGH.build(because)
     return None
-
-
-def build_soft_state(
-    host: SoftState,
-    unhealthy_loops: Sequence[str],
-    loop_lag_ms: float | None,
-    slots: int,
-    slots_busy: int,
-    marks: Mapping[int, str],
-    hindered: Mapping[str, str] | None,
-) -> SoftState:
-    """Combine host measurements and node status into the state that is gossiped.
-
-    `marks` maps log indexes to state digests. `hindered` maps each blocked work kind to its encoded
-    `BlockReason`; it is None while the cluster has older nodes that cannot decode the field.
-    """
-    reasons = None
-    if hindered is not None:
-        reasons = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in hindered.items())
-    return msgspec.structs.replace(
-        host,
-        loop_lag_ms=loop_lag_ms,
-        slots=slots,
-        slots_busy=slots_busy,
-        sick_loops=tuple(unhealthy_loops[:MAX_UNHEALTHY_LOOPS]),
-        mark=max(marks.items(), default=None),
-        hindered=reasons,
-    )
 
 
 def cpu_percent(before: Mapping[str, float], after: Mapping[str, float]) -> float | None:

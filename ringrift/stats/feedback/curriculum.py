@@ -1,10 +1,9 @@
 """Curriculum weights, exploration boosts and training intensity.
 
 A curriculum weight (0.3 to 3) scales a game configuration's share of self-play. An exploration
-boost (1 to 2) responds to loss anomalies or stalled training. These often have the same cause, so
-the larger boost applies instead of their product.
+boost (1 to 1.5) responds to stalled training.
 
-Training intensity follows data quality. The "intensive" and "high" levels are never selected.
+Training intensity follows data quality.
 """
 
 from dataclasses import dataclass
@@ -71,20 +70,17 @@ def after_propagation(standing: CurriculumState, share: float) -> CurriculumStat
     )
 
 
-_MAX_BOOST = 2.0
 _MAX_STALL_BOOST = 1.5
 
 
-def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
-    """Return the exploration boost after consecutive loss anomalies and stalled training jobs."""
-    require_in_range("anomalies", anomalies, 0)
-    require_in_range("stalled_fits", stalled_fits, 0)
+def required_exploration_boost(stalled_jobs: int) -> float:
+    """Return the exploration boost after consecutive stalled training jobs."""
+    require_in_range("stalled_jobs", stalled_jobs, 0)
     # The boost is already at its maximum after 25 jobs, and a larger exponent could overflow.
-    stall = min(_MAX_STALL_BOOST, 1.1 ** (min(stalled_fits, 25) / 5))
-    return max(stall, min(_MAX_BOOST, 1 + 0.15 * anomalies))
+    return min(_MAX_STALL_BOOST, 1.1 ** (min(stalled_jobs, 25) / 5))
 
 
-Intensity = Literal["intensive", "hot_path", "high", "accelerated", "normal", "reduced", "paused"]
+Intensity = Literal["hot_path", "accelerated", "normal", "reduced", "paused"]
 
 
 def select_intensity(score: float | None, gate: Gate) -> Intensity | None:

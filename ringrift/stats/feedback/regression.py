@@ -1,8 +1,7 @@
 """Detect model regressions and decide when training rolls back to the champion.
 
-A drop in Elo or win rate counts only after 50 games, and only if it exceeds its 95% margin of
-error. The more severe of the two applies. Two consecutive regressions raise the severity by one
-level, and three require action.
+A drop in win rate counts only after 50 games, and only if it exceeds its 95% margin of error. Two
+consecutive regressions raise the severity by one level.
 
 For rollbacks, the drop is the shortfall from an even score against the champion, with the standard
 error computed over blocks. Games are counted over the last three matches, because each may have
@@ -20,9 +19,7 @@ from ringrift.stats.scores import NORMAL_95, Histogram, Score, confidence_interv
 
 # Thresholds for minor, moderate, severe and critical drops. A win rate drop of 0.05 is 35 Elo,
 # which is already moderate.
-_ELO_LEVELS = (20.0, 35.0, 50.0, 75.0)
 _WIN_RATE_LEVELS = (0.05, 0.05, 0.10, 0.15)
-_NORMAL_95 = 1.96
 _MIN_GAMES = 50
 ROLLBACK_WINDOW_S = 86_400
 """Earlier rollbacks do not affect the next one."""
@@ -50,38 +47,19 @@ class Drop:
         require_in_range("drop size", self.size, -float("inf"))
 
 
-def classify_regression(elo: Drop | None, win_rate: Drop | None, games: int) -> Severity | None:
-    """Return the severity of a single regression, before escalation.
-
-    Return None if there are fewer than 50 games or neither drop was measured.
-    """
-    require_in_range("games", games, 0)
-    if games < _MIN_GAMES or (elo is None and win_rate is None):
-        return None
-    return max(_classify_drop(elo, _ELO_LEVELS), _classify_drop(win_rate, _WIN_RATE_LEVELS))
-
-
-def _classify_drop(drop: Drop | None, levels: tuple[float, ...]) -> Severity:
-    if drop is None or drop.size <= _NORMAL_95 * drop.error:
+def classify_regression(drop: Drop) -> Severity:
+    """Return the severity of a single drop in win rate, before escalation."""
+    if drop.size <= NORMAL_95 * drop.error:
         return Severity.NONE
-    return Severity(bisect.bisect_right(levels, drop.size))
+    return Severity(bisect.bisect_right(_WIN_RATE_LEVELS, drop.size))
 
 
-@dataclass(frozen=True, slots=True)
-class Escalation:
-    """A severity adjusted for consecutive regressions, and whether action is required."""
-
-    severity: Severity
-    act: bool
-
-
-def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
+def escalate_severity(severity: Severity, consecutive: int) -> Severity:
     """Increase the severity if regressions repeat. `consecutive` includes this regression."""
     require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
-        return Escalation(severity, act=False)
-    level = Severity(min(Severity.CRITICAL, severity + (consecutive >= 2)))
-    return Escalation(level, act=consecutive >= 3)
+        return severity
+    return Severity(min(Severity.CRITICAL, severity + (consecutive >= 2)))
 
 
 def rollback_blockers(
@@ -120,7 +98,7 @@ def rollback_reason(
         takewhile(bool, (_classify_match(histogram, games) for histogram in matches))
     )
     newest, consecutive = regressions[0] if regressions else None, len(regressions)
-    level = escalate_severity(newest or Severity.NONE, consecutive).severity
+    level = escalate_severity(newest or Severity.NONE, consecutive)
     if level == Severity.CRITICAL:
         # The daily limit lets training cross a shallow dip. It must not keep a much weaker parent.
         rolled_back_at = tuple(sorted(rolled_back_at)[-1:])
@@ -145,15 +123,15 @@ def grade_regression(matches: Sequence[Histogram]) -> Severity:
     drop in a short match would otherwise be critical. A repeated regression is one level worse.
     """
     levels = list(takewhile(bool, map(_grade_certain_drop, matches)))
-    return escalate_severity(levels[0], len(levels)).severity if levels else Severity.NONE
+    return escalate_severity(levels[0], len(levels)) if levels else Severity.NONE
 
 
 def _grade_certain_drop(histogram: Histogram) -> Severity:
     _, _, high = confidence_interval(histogram)
-    return _classify_drop(Drop(Score(histogram).even - high, 0.0), _WIN_RATE_LEVELS)
+    return classify_regression(Drop(Score(histogram).even - high, 0.0))
 
 
 def _classify_match(histogram: Histogram, games: int) -> Severity | None:
     share, _, high = confidence_interval(histogram)
     drop = Drop(Score(histogram).even - share, (high - share) / NORMAL_95)
-    return classify_regression(None, drop, games)
+    return classify_regression(drop) if games >= _MIN_GAMES else None

@@ -38,9 +38,7 @@ PACE_FACTORS: dict[Pace, float] = {
 class AllocationInputs:
     """Inputs to a game configuration's self-play score. Missing measurements are None.
 
-    `loops` maps feedback loop names to their factors, and `priority` is set by an operator. Callers
-    without feedback loops can pass `velocity` (Elo per hour) and the `curriculum` and `exploration`
-    multipliers instead.
+    `loops` maps feedback loop names to their factors, and `priority` is set by an operator.
     """
 
     games: int
@@ -50,19 +48,13 @@ class AllocationInputs:
     training_waits: bool
     loops: Mapping[str, float] = field(default_factory=dict[str, float])
     priority: float = 1.0
-    velocity: float | None = None
-    curriculum: float = 1.0
-    exploration: float = 1.0
 
     def __post_init__(self) -> None:
         require_in_range("games", self.games, 0)
         require_in_range("elo", self.elo, -math.inf)
         require_in_range("elo_error", self.elo_error, 0)
         require_in_range("hours_since_data", self.hours_since_data, 0)
-        require_in_range("velocity", self.velocity, -math.inf)
         require_in_range("priority", self.priority, 0.25, 4)
-        require_in_range("curriculum", self.curriculum, 0.3, 3)
-        require_in_range("exploration", self.exploration, 1, 2)
         for name, factor in self.loops.items():
             require_in_range(name, factor, MIN_WEIGHT, MAX_WEIGHT)
 
@@ -99,9 +91,6 @@ def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
     target = target_games(config, None if need.elo is None else need.elo - margin)
     left = 1.0 if target is None else clamp(1 - need.games / max(1, target), 0, 1)
     stale = clamp(((need.hours_since_data or 0) - 1) / 3, 0, 1)
-    # 1.39 Elo per hour is 33.3 Elo per day.
-    speed = 1 - math.exp(-max(0.0, need.velocity or 0.0) / 1.39)
-    optional = {"speed": 1 + speed / 4, "plan": need.curriculum * need.exploration}
     return {
         "few games": starvation_factor(need.games),
         "games to go": 0.25 + 0.75 * left,
@@ -109,7 +98,6 @@ def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
         "old games": 1 + 0.5 * stale,
         "fit waits": 1.25 if need.training_waits else 1.0,
         "priority": need.priority,
-        **{name: factor for name, factor in optional.items() if factor != 1},
         **need.loops,
     }
 
@@ -152,14 +140,3 @@ def _divide_proportionally(
 ) -> dict[Config, float]:
     total = sum(scores[c] for c in among)
     return {c: amount * scores[c] / total for c in among}
-
-
-def allocate(shares: Mapping[Config, float], games: int) -> dict[Config, int]:
-    """Apportion `games` by the largest remainder method, breaking ties by order."""
-    require_in_range("games", games, 0)
-    counts = {config: int(share * games) for config, share in shares.items()}
-    left = games - sum(counts.values())
-    by_remainder = sorted(shares, key=lambda config: counts[config] - shares[config] * games)
-    for config in by_remainder[:left]:
-        counts[config] += 1
-    return counts

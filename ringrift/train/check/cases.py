@@ -87,7 +87,7 @@ def list_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
         if name not in (RANDOM_NAME, *get_args(Teacher)):
             yield Case(f"match against {name}", partial(_play_baseline, name=name))
     # Shards have no stored weights.
-    for name in _cover({name: it for name, it in STRATEGIES.items() if "stored" not in it}):
+    for name in _cover(STRATEGIES):
         yield Case(f"{name} weighting", partial(_train_weighted, weighting=name))
     for preset in _cover({name: [*it, _has_lookahead(name)] for name, it in PRESETS.items()}):
         yield Case(f"{preset} training", partial(_train_preset, preset=preset), _MULTIPLAYER)

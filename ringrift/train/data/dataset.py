@@ -152,11 +152,6 @@ class Dataset:
     def games(self) -> int:
         return len(self.holdout)
 
-    @property
-    def full_rows(self) -> int:
-        """The number of samples with a policy target."""
-        return int(self.full.sum())
-
     def seats_to_move(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return the seat to move in each of the given samples."""
         return self.states[rows, SEAT].astype(np.int64)

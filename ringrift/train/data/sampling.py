@@ -98,7 +98,6 @@ class SampleFeatures:
         chain_start: Whether the sample starts a capture chain. `phase` identifies later segments.
         quality: Game quality in [0, 1].
         opponent_elo: Rating of the strongest opponent.
-        stored: Precomputed weights.
     """
 
     rows: int
@@ -108,7 +107,6 @@ class SampleFeatures:
     chain_start: NDArray[np.bool_] | None = None
     quality: Array | None = None
     opponent_elo: Array | None = None
-    stored: Array | None = None
 
 
 FeatureLookup = Callable[[str], NDArray[Any]]
@@ -165,7 +163,6 @@ _FACTORS: dict[str, Callable[[FeatureLookup], NDArray[Any]]] = {
     "quality": lambda feature: 0.5 + 1.5 * feature("quality"),
     "opponent": lambda feature: 0.5 + 1.5 * _normalize_elo(feature("opponent_elo")),
     "quality of opponent": lambda feature: 0.7 + 0.6 * _normalize_elo(feature("opponent_elo")),
-    "stored": lambda feature: feature("stored"),
 }
 
 STRATEGIES: dict[str, tuple[str, ...]] = {
@@ -180,8 +177,6 @@ STRATEGIES: dict[str, tuple[str, ...]] = {
     "quality": ("quality",),
     "opponent_elo": ("opponent",),
     "quality_combined": ("quality", "quality of opponent", "late", "source"),
-    "precomputed": ("stored",),
-    "precomputed_combined": ("stored", "late", "phase"),
 }
 
 
@@ -211,8 +206,7 @@ def compute_strategy_weights(strategy: str, data: Dataset, source_elos: Mapping[
             own opponent. Games from other sources get the lowest of these ratings.
 
     Raises:
-        WeightingError: The strategy is unknown, or needs ratings or precomputed weights that are
-            not available.
+        WeightingError: The strategy is unknown, or needs ratings that are not available.
     """
     features = extract_features(data)
     if "quality" in STRATEGIES.get(strategy, ()):

@@ -16,10 +16,8 @@ from ringrift.tui.play.position import Position
 Run = tuple[str, str]  # text, SGR codes separated by ";"
 Line = list[Run]
 
-PLAIN = ""
 BOLD = "1"
 DIM = "2"
-_MAX_NON_COLOR_SGR = 9
 
 
 def seat_style(seat: int) -> str:
@@ -37,13 +35,11 @@ def to_runs(spans: Sequence[Span]) -> Line:
     ]
 
 
-def to_ansi(line: Line, colour: bool) -> str:
-    """Render a line with ANSI escapes. Bold, dim and reverse are kept even without `colour`."""
-    out: list[str] = []
-    for text, style in line:
-        numbers = [n for n in style.split(";") if n and (colour or int(n) <= _MAX_NON_COLOR_SGR)]
-        out.append(f"\x1b[{';'.join(numbers)}m{text}\x1b[0m" if text and numbers else text)
-    return "".join(out)
+def to_ansi(line: Line) -> str:
+    """Render a line with ANSI escapes."""
+    return "".join(
+        f"\x1b[{style}m{text}\x1b[0m" if text and style else text for text, style in line
+    )
 
 
 def to_plain_text(line: Line) -> str:

@@ -28,6 +28,7 @@ from ringrift.stats.feedback.regression import (
     Severity,
     classify_regression,
     escalate_severity,
+    flag_regressions,
     rollback_blockers,
 )
 from ringrift.stats.feedback.shares import (
@@ -35,12 +36,12 @@ from ringrift.stats.feedback.shares import (
     RESERVE,
     UNDER_SERVED,
     AllocationInputs,
-    allocate,
     factors,
     score,
     selfplay_shares,
     weakness_factor,
 )
+from ringrift.stats.scores import NORMAL_95
 
 HEX8, SQUARE8, HEXAGONAL4 = (Config.parse(n) for n in ("hex8_2p", "square8_2p", "hexagonal_4p"))
 
@@ -110,43 +111,38 @@ def test_transfer_needs_related_config_or_elo_lead():
 # Exploration
 
 
-@given(st.integers(0, 10**6), st.integers(0, 10**6))
-def test_exploration_boost_stays_between_one_and_two(n: int, stalled: int):
-    required = required_exploration_boost(n, stalled)
-    assert 1 <= required <= 2
-    assert required_exploration_boost(n + 1, stalled) >= required
-    assert required_exploration_boost(n, stalled + 1) >= required
+@given(st.integers(0, 10**6))
+def test_exploration_boost_is_bounded_and_grows_with_the_stall(stalled: int):
+    required = required_exploration_boost(stalled)
+    assert 1 <= required <= 1.5
+    assert required_exploration_boost(stalled + 1) >= required
 
 
 # Regression
 
 
 @pytest.mark.extended
-@given(st.floats(-300, 300), st.floats(0, 200), st.floats(0, 100), st.integers(50, 10**5))
+@given(st.floats(-0.5, 0.5), st.floats(0, 0.3), st.floats(0, 0.15))
 def test_severity_grows_with_the_drop_and_shrinks_with_its_error(
-    size: float, error: float, more: float, games: int
+    size: float, error: float, more: float
 ):
-    level = classify_regression(Drop(size, error), None, games)
-    assert level is not None
-    assert classify_regression(Drop(size, error + more), None, games) in (level, Severity.NONE)
-    deeper = classify_regression(Drop(size + more, error), None, games)
-    assert deeper is not None and deeper >= level
-    assert level == Severity.NONE or size > 1.96 * error
+    level = classify_regression(Drop(size, error))
+    assert classify_regression(Drop(size, error + more)) in (level, Severity.NONE)
+    assert classify_regression(Drop(size + more, error)) >= level
+    assert level == Severity.NONE or size > NORMAL_95 * error
 
 
-def test_severity_is_unknown_without_games_or_measurements():
-    assert classify_regression(Drop(100, 1), Drop(0.2, 0.01), 49) is None
-    assert classify_regression(None, None, 1000) is None
-    assert classify_regression(None, Drop(0.11, 0.03), 400) == Severity.SEVERE
-    assert classify_regression(Drop(20, 5), None, 400) == Severity.MINOR
-    assert classify_regression(Drop(75, 40), None, 400) == Severity.NONE
+def test_regression_needs_a_significant_drop_and_50_games():
+    assert classify_regression(Drop(0.11, 0.03)) == Severity.SEVERE
+    assert classify_regression(Drop(0.11, 0.06)) == Severity.NONE
+    assert flag_regressions([(24, 0, 0)]) == [False]
+    assert flag_regressions([(25, 0, 0)]) == [True]
 
 
 def test_consecutive_regressions_escalate():
-    assert escalate_severity(Severity.MINOR, 1).severity == Severity.MINOR
-    assert escalate_severity(Severity.MINOR, 2).severity == Severity.MODERATE
-    assert [escalate_severity(Severity.MINOR, n).act for n in (1, 2, 3)] == [False, False, True]
-    assert escalate_severity(Severity.NONE, 9) == escalate_severity(Severity.NONE, 0)
+    assert escalate_severity(Severity.MINOR, 1) == Severity.MINOR
+    assert escalate_severity(Severity.MINOR, 2) == Severity.MODERATE
+    assert escalate_severity(Severity.NONE, 9) == Severity.NONE
 
 
 def test_rollback_lists_all_blockers():
@@ -175,7 +171,6 @@ def test_shares_sum_to_one_and_respect_minimums(
     underserved = [config for config, need in inputs.items() if need.games < UNDER_SERVED]
     if underserved:
         assert sum(shares[config] for config in underserved) >= RESERVE - 1e-9
-    assert sum(allocate(shares, 997).values()) == 997
 
 
 @pytest.mark.extended

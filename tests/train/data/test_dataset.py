@@ -79,7 +79,7 @@ def test_samples_match_recorded_decisions(shards: list[ShardFile], tmp_path: Pat
     games = [game for shard in shards for game in read_shard(shard.path)[1]]
     rows = [(number, row) for number, game in enumerate(games) for row in game.rows]
     assert (data.rows, data.games) == (len(rows), len(games))
-    assert data.full_rows == sum(row.full for _, row in rows)
+    assert data.full.sum() == sum(row.full for _, row in rows)
     assert data.source.tolist() == [b"untrained"] * len(games)
     for i, (number, row) in enumerate(rows):
         assert int(data.game[i]) == number
@@ -158,7 +158,7 @@ def test_window_selects_newest_complete_games(shards: list[ShardFile], tmp_path:
     newest_two = read_shard(shards[-1].path)[1][-2:]
     wanted = sum(row.full for game in newest_two for row in game.rows)
     data = load_dataset(tmp_path, shards, window_rows=wanted)
-    assert data.full_rows == wanted
+    assert data.full.sum() == wanted
     whole = load_dataset(tmp_path, shards)
     assert_datasets_equal(data, take_newest_games(whole, 2))
     assert load_dataset(tmp_path, shards, window_rows=1).games == 1
@@ -190,7 +190,7 @@ def test_memory_limit_truncates_window_and_is_logged(shards: list[ShardFile], tm
         note=reports.append,
     )
     assert found is not None and found.dataset.games == 3
-    rows = found.dataset.full_rows
+    rows = int(found.dataset.full.sum())
     assert len(reports) == 1 and f"truncated to {rows} " in reports[0]
 
 

@@ -27,7 +27,6 @@ FEATURES = SampleFeatures(
     chain_start=np.array([False, False, True, False]),
     quality=np.array([0, 0.2, 0.6, 1], np.float32),
     opponent_elo=np.array([100, 400, 1200, 4000], np.float32),
-    stored=np.array([1, 2, 3, 4], np.float32),
 )
 LATE = np.array([0.5, 0.75, 1, 1])
 PHASE = np.array([0.8, 1, 1.2, 1.3])
@@ -35,7 +34,6 @@ SOURCE = np.array([3, 1.5, 1, 3])
 CHAIN = np.array([1, 1, 2, 0.5])
 QUALITY = np.array([0.5, 0.8, 1.4, 2])
 ELO = np.array([0, 0, 0.5, 1])
-STORED = np.array([1, 2, 3, 4])
 EXPECTED = {
     "uniform": np.ones(4),
     "late_game": LATE,
@@ -48,14 +46,12 @@ EXPECTED = {
     "quality": QUALITY,
     "opponent_elo": 0.5 + 1.5 * ELO,
     "quality_combined": QUALITY * (0.7 + 0.6 * ELO) * LATE * SOURCE,
-    "precomputed": STORED,
-    "precomputed_combined": STORED * LATE * PHASE,
 }
 
 
 def test_every_strategy_has_expected_weights():
     assert set(STRATEGIES) == set(EXPECTED)
-    assert len(EXPECTED) == 13
+    assert len(EXPECTED) == 11
 
 
 @pytest.mark.parametrize("strategy", EXPECTED)

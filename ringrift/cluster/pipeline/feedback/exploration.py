@@ -95,6 +95,6 @@ def _find_stall(state: ClusterState, config: str) -> Trigger | None:
         return None
     return Trigger(
         f"stall of {len(unsuccessful)} candidates",
-        required_exploration_boost(0, len(unsuccessful)),
+        required_exploration_boost(len(unsuccessful)),
         unsuccessful[0].at_ms,
     )

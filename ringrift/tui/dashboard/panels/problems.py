@@ -31,10 +31,10 @@ MAX_LISTED: Final = 6
 _INDENT: Final = " " * len("  cause  ")
 
 
-def get_problem_style(problem: ProblemView | None, default: str = theme.STRONG) -> str:
+def get_problem_style(problem: ProblemView | None) -> str:
     """Return the style for something that a problem affects."""
     if problem is None:
-        return default
+        return theme.STRONG
     return theme.BAD if problem.severity == "problem" else theme.WARN
 
 
