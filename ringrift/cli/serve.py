@@ -26,8 +26,8 @@ from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.serve.memory import DEFAULT_MAX_WORKERS, MemoryPlan, plan_memory
 from ringrift.serve.messages import DEFAULT_TIME_LIMIT_S, Limits
+from ringrift.settings.variables import SERVE_TOKEN_VARIABLE
 
-TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
 MIN_TOKEN_LENGTH = 16
 DEFAULT_MAX_SIMULATIONS = 1024
 MAX_TIME_LIMIT_S = 3600.0
@@ -54,7 +54,9 @@ def serve(
     port: Annotated[int, number("Port to listen on; 0 selects a free port.", 0, 65_535)] = 8780,
     token_file: Annotated[
         Path | None,
-        Parameter(help=f"File with the bearer token for clients. Default: ${TOKEN_VARIABLE}."),
+        Parameter(
+            help=f"File with the bearer token for clients. Default: ${SERVE_TOKEN_VARIABLE}."
+        ),
     ] = None,
     allow_unauthenticated: Annotated[
         bool,
@@ -111,7 +113,7 @@ def serve(
     if token is not None and allow_unauthenticated:
         raise UserError(
             f"--allow-unauthenticated cannot be combined with the token in "
-            f"{token_file or TOKEN_VARIABLE}. Remove one of them."
+            f"{token_file or SERVE_TOKEN_VARIABLE}. Remove one of them."
         )
     host = check_host(host, may_expose=token is not None or allow_unauthenticated)
 
@@ -172,14 +174,15 @@ def read_token(file: Path | None) -> str | None:
             token = read_text(file, 4 * KIB).strip()
         except OSError as error:
             raise UserError(f"--token-file: {file} cannot be read ({error.strerror}).") from error
-    elif TOKEN_VARIABLE in os.environ:
-        token = os.environ[TOKEN_VARIABLE].strip()
+    elif SERVE_TOKEN_VARIABLE in os.environ:
+        token = os.environ[SERVE_TOKEN_VARIABLE].strip()
     else:
         return None
     if len(token) < MIN_TOKEN_LENGTH or not all("!" <= letter <= "~" for letter in token):
         raise UserError(
-            f"Invalid token in {file or TOKEN_VARIABLE}: expected at least {MIN_TOKEN_LENGTH} "
-            "ASCII characters without spaces. Generate one with `openssl rand -hex 32`"
+            f"Invalid token in {file or SERVE_TOKEN_VARIABLE}: expected at least "
+            f"{MIN_TOKEN_LENGTH} ASCII characters without spaces. Generate one with "
+            "`openssl rand -hex 32`"
         )
     return token
 
@@ -194,8 +197,9 @@ def check_host(host: str, *, may_expose: bool) -> str:
         ) from None
     if address != "127.0.0.1" and not may_expose:
         raise UserError(
-            f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}. "
-            "The web game sends none, so it needs --allow-unauthenticated and a private network."
+            f"--host {host} requires a token. Pass --token-file FILE or set "
+            f"{SERVE_TOKEN_VARIABLE}. The web game sends none, so it needs "
+            "--allow-unauthenticated and a private network."
         )
     return address
 

@@ -16,6 +16,7 @@ from ringrift.wire.setting_names import get_state_key
 from ringrift.wire.text import printable
 
 ENV_PREFIX = "RINGRIFT_"
+SERVE_TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
 
 
 def variable_name(section: str, field: str) -> str:
@@ -30,7 +31,7 @@ SETTINGS = {
     for name in (field, get_state_key(f"{section}.{field}").partition(".")[2])
 }
 """The section and field of each variable, including the variables of former names."""
-PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", "RINGRIFT_SERVE_TOKEN", STOCK_NUMBA_VARIABLE)
+PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", SERVE_TOKEN_VARIABLE, STOCK_NUMBA_VARIABLE)
 INTERNAL = ("RINGRIFT_TEAM",)
 """Variables that ringrift sets for its own subprocesses."""
 LONG_NAME_LETTERS = 14

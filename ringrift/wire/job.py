@@ -92,6 +92,9 @@ LookaheadVersion = Literal[1, 2]
 Teacher = Literal["heuristic-2", "heuristic-3"]
 """A baseline that can play warm-start games."""
 
+UNTRAINED = "untrained"
+"""The source of shards that were generated without a trained model."""
+
 
 class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     """Play games with tree search and write them as shards.

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from ringrift import Game
 from ringrift.cli.main import exit_on_error
-from ringrift.cli.serve import TOKEN_VARIABLE, check_host, read_token
+from ringrift.cli.serve import check_host, read_token
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import PEND_NAMES, PHASE_NAMES
@@ -31,6 +31,7 @@ from ringrift.serve.messages import MoveRequest
 from ringrift.serve.moves import compute_move
 from ringrift.serve.searcher import Searcher
 from ringrift.serve.tasks import AnswerRequest
+from ringrift.settings.variables import SERVE_TOKEN_VARIABLE
 from ringrift.wire.http.requests import RequestError
 from tests.support import dashboard
 from tests.support.cli import ringrift
@@ -222,7 +223,7 @@ def test_other_addresses_require_a_token(host):
     "options", [("--time-limit", "0"), ("--time-limit", "nan"), ("--allow-unauthenticated",)]
 )
 def test_contradictory_or_invalid_options_are_refused(options, monkeypatch):
-    monkeypatch.setenv(TOKEN_VARIABLE, TOKEN)
+    monkeypatch.setenv(SERVE_TOKEN_VARIABLE, TOKEN)
     done = ringrift("serve", "builtin", *options)
     assert done.returncode == 2
     assert options[0] in done.stderr
@@ -230,7 +231,7 @@ def test_contradictory_or_invalid_options_are_refused(options, monkeypatch):
 
 def test_token_is_validated_without_being_printed(tmp_path, monkeypatch, capsys):
     (tmp_path / "token").write_text(f"{TOKEN}\n")
-    monkeypatch.setenv(TOKEN_VARIABLE, "hunter2")
+    monkeypatch.setenv(SERVE_TOKEN_VARIABLE, "hunter2")
     assert read_token(tmp_path / "token") == TOKEN
     for file in (None, tmp_path / "absent"):
         with pytest.raises(SystemExit, match="2"), exit_on_error():

@@ -1,5 +1,6 @@
 """The interface between the autoscaler and a system that runs workers."""
 
+import datetime as dt
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Literal, Protocol
@@ -97,3 +98,8 @@ class Backend(Protocol):
     def stop(self, name: str) -> None:
         """Stop an instance gracefully and delete its join token. Succeeds if there is none."""
         ...
+
+
+def to_unix_time(time: dt.datetime) -> float:
+    """Convert a provider's timestamp, which is in UTC unless it names a zone."""
+    return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()

@@ -15,6 +15,7 @@ from ringrift.deploy.capacity.backend import (
     InstanceState,
     RejectedError,
     WorkerSpec,
+    to_unix_time,
 )
 from ringrift.deploy.capacity.pool import DstackSettings
 from ringrift.wire.decoding import json_decoder
@@ -220,10 +221,10 @@ def _build_instance(run: _Run, now: float) -> Instance:
     """Convert a run. Like dstack, this counts billed time from the submission."""
     submission = run.latest_job_submission or _Submission()
     machine = submission.job_provisioning_data
-    started_at, ends_at = _to_unix_time(run.submitted_at), now
+    started_at, ends_at = to_unix_time(run.submitted_at), now
     state: InstanceState = "stopping" if run.status == "terminating" else "running"
     if run.status in FINISHED_STATUSES:
-        finished_at = _to_unix_time(submission.finished_at or run.last_processed_at)
+        finished_at = to_unix_time(submission.finished_at or run.last_processed_at)
         ends_at = started_at if machine is None else finished_at + TERMINATION_S
         state = "stopping" if machine is not None and now < ends_at else "ended"
     return Instance(
@@ -237,7 +238,3 @@ def _build_instance(run: _Run, now: float) -> Instance:
         detail=submission.termination_reason or run.status,
         is_provisioning=run.status in PROVISIONING_STATUSES,
     )
-
-
-def _to_unix_time(time: dt.datetime) -> float:
-    return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()

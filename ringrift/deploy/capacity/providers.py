@@ -14,6 +14,7 @@ import msgspec
 from ringrift.base.bounded import MIB
 from ringrift.base.format import format_duration
 from ringrift.deploy.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
+from ringrift.deploy.capacity.backend import to_unix_time
 from ringrift.wire.decoding import json_decoder
 
 T = TypeVar("T")
@@ -114,7 +115,7 @@ def _parse_runpod(body: bytes) -> _Page:
             state=_RUNPOD_STATES.get(pod.status, "running"),
             status=pod.status,
             cost_per_hour=pod.cost,
-            created_at=None if pod.created_at is None else _to_unix_time(pod.created_at),
+            created_at=None if pod.created_at is None else to_unix_time(pod.created_at),
         )
         for pod in page.pods
     ]
@@ -335,10 +336,6 @@ def _parse_retry_after(text: str, now: float) -> float:
     if re.fullmatch(r"[0-9]{1,6}(\.[0-9]+)?", text):
         return float(text)
     try:
-        return _to_unix_time(parsedate_to_datetime(text)) - now
+        return to_unix_time(parsedate_to_datetime(text)) - now
     except (ValueError, OverflowError):
         return 0.0
-
-
-def _to_unix_time(time: dt.datetime) -> float:
-    return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()

@@ -2,12 +2,11 @@
 
 from statistics import fmean
 
+from ringrift.base.bounded import GIB
 from ringrift.cluster.state.members import Member
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.wire.views import NodeView, PeerRole, PeerView
-
-GIB = 1 << 30
 
 
 def get_role(node: str, observed: Observation) -> PeerRole:

@@ -41,6 +41,7 @@ from ringrift.wire.job import (
     GAMES_UNIT,
     MAX_SHARD_CHOICES,
     MAX_SHARD_S,
+    UNTRAINED,
     Finished,
     ModelLoaded,
     SelfplayDone,
@@ -50,11 +51,10 @@ from ringrift.wire.job import (
 )
 
 _LOG = logging.getLogger(__name__)
-_UNTRAINED = "untrained"
 FIRST_SHARD_S = 20.0
 """Time after which an ongoing job writes a partial shard. It doubles with each shard, so that the
 first games arrive quickly but a long job does not flood the shard index."""
-FIRST_UNTRAINED_SHARD_S = 10.0
+FIRSTUNTRAINED_SHARD_S = 10.0
 """The same before the first model exists, when a user is waiting to see that the node works."""
 
 
@@ -182,7 +182,7 @@ def _play_and_write(
     reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
     sampler = GameSampler(job, tables_for(Config.parse(job.config)), context.clock, time.time)
     done, decisions = 0, 0
-    timer = ShardTimer(started, FIRST_SHARD_S if job.weights else FIRST_UNTRAINED_SHARD_S)
+    timer = ShardTimer(started, FIRST_SHARD_S if job.weights else FIRSTUNTRAINED_SHARD_S)
     failure = None
     if switch_model is not None and job.weights is not None:
         context.emit(ModelLoaded(job.weights.sha256))
@@ -259,7 +259,7 @@ def _save_unfinished(job: SelfplayJob, batch: GameBatch) -> int:
 
 
 def _model_name(job: SelfplayJob) -> str:
-    return _UNTRAINED if job.weights is None else job.weights.sha256
+    return UNTRAINED if job.weights is None else job.weights.sha256
 
 
 def _load_opponent(job: SelfplayJob) -> SearchEvaluator | None:

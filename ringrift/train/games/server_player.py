@@ -13,12 +13,12 @@ from ringrift.engine.kernels import new_scratch
 from ringrift.engine.notation import format_legal_moves
 from ringrift.engine.rng import randbelow, seed_rng
 from ringrift.engine.state import PART, Tables, new_state
+from ringrift.settings.variables import SERVE_TOKEN_VARIABLE
 from ringrift.train.games.player import Position
 from ringrift.train.games.web_requests import REQUESTED_PHASES, read_move, write_request
 
 WEB_ROUTE = "/ai/move"
 NATIVE_ROUTE = "/move"
-TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
 REQUEST_TIMEOUT_S = 60.0
 MAX_CONSECUTIVE_REJECTIONS = 10
 """A server that fails this often is broken, and random moves would only flatter its opponent."""
@@ -43,7 +43,9 @@ def parse_server_url(text: str) -> tuple[httpx.URL, dict[str, object]]:
     except httpx.InvalidURL as error:
         raise ServerError(f"Invalid URL: {error}.") from error
     if url.userinfo:
-        raise ServerError(f"The URL must not contain credentials. Set {TOKEN_VARIABLE} instead.")
+        raise ServerError(
+            f"The URL must not contain credentials. Set {SERVE_TOKEN_VARIABLE} instead."
+        )
     path = url.path.rstrip("/") or NATIVE_ROUTE
     if not url.host or not path.endswith(NATIVE_ROUTE):
         raise ServerError(
@@ -70,7 +72,7 @@ class ServerPlayer:
         self._scratch = new_scratch(tables)
         self._url, self._fields = parse_server_url(url)
         self._is_web = self._url.path.endswith(WEB_ROUTE)
-        token = None if self._is_web else os.environ.get(TOKEN_VARIABLE)
+        token = None if self._is_web else os.environ.get(SERVE_TOKEN_VARIABLE)
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         self._client = httpx.Client(timeout=REQUEST_TIMEOUT_S, headers=headers, trust_env=False)
         self._consecutive_rejections = 0

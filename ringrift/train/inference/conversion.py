@@ -19,6 +19,7 @@ from ringrift.engine.state import PLACE_PLANES, SEAT_PLANES, Tables, tables_for
 from ringrift.train.network import Architecture, Network, architecture_for, build_board
 from ringrift.train.network.lookahead import lookahead_size
 from ringrift.train.network.network import create_blank_network
+from ringrift.train.network.weights import CONFIG_FIELDS
 from ringrift.wire.job import LookaheadVersion
 
 _SPATIAL_SEAT_PLANES = 7
@@ -28,7 +29,6 @@ _PIECE_COUNT_FEATURES = [0, 3, 4]
 """The per-seat lookahead features that grow with the ring supply: stacks, markers and rings."""
 _SHARED_POLICY_OUTPUTS = 2 + PLACE_PLANES + 1
 """Policy outputs that mean the same everywhere: origin, destination, placement and elimination."""
-_CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
 _HEX_TAPS = 7
 _HEX_CENTER = 3
 
@@ -53,7 +53,7 @@ def transfer_network(network: Network, source: Config, target: Config) -> Networ
         weights = dict(_convert_filter(name, tensor) for name, tensor in weights.items())
     _convert_heads(weights, old, new)
     fields = asdict(network.architecture)
-    options = {name: value for name, value in fields.items() if name not in _CONFIG_FIELDS}
+    options = {name: value for name, value in fields.items() if name not in CONFIG_FIELDS}
     converted = Network(architecture_for(target, "scout", **options), build_board(new))
     converted.load_state_dict(weights)
     return converted

@@ -37,7 +37,7 @@ from ringrift.wire.job import Recipe
 ENCODING_VERSION = 2
 _METADATA_KEY = "ringrift"
 # Architecture fields that are determined by the game configuration.
-_CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
+CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
 _LENGTH_BYTES = 8
 # Networks with up to this many parameters skip the declared-size check. They are cheap to build,
 # and comparing their tensors gives a more precise error.
@@ -206,7 +206,7 @@ def _check_compatible(path: Path, info: WeightsInfo, config: Config) -> None:
 
 def _has_shape_of(architecture: Architecture, config: Config) -> bool:
     reference = architecture_for(config)
-    return all(getattr(architecture, it) == getattr(reference, it) for it in _CONFIG_FIELDS)
+    return all(getattr(architecture, it) == getattr(reference, it) for it in CONFIG_FIELDS)
 
 
 def _check_declared_size(path: Path, declared: Architecture, tensors: dict[str, Tensor]) -> None:

@@ -11,10 +11,8 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire import game_files
-from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
+from ringrift.wire.job import UNTRAINED, SelfplayDone, SelfplayJob, ShardWritten
 
-UNTRAINED = "untrained"
-"""The source of shards that were generated without a trained model."""
 RANDOM_OPENINGS, BRANCH_SHARE = 0.9, 0.3
 """The fractions of games that start with random turns or from a position of an earlier game."""
 

@@ -21,7 +21,6 @@ from ringrift.cluster.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
-from ringrift.node.worker.kinds.selfplay import UNTRAINED
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.ops.learn.legacy.events import (
     PromotionDecided,
@@ -32,6 +31,7 @@ from ringrift.ops.learn.legacy.events import (
 )
 from ringrift.ops.learn.legacy.progress import Pairing, Progress, is_model
 from ringrift.settings.directory import Identity, NodePaths, lock_data_directory, read_identity
+from ringrift.wire.job import UNTRAINED
 
 UNKNOWN_DATASET = "0" * 64
 """Placeholder dataset hash for migrated models. The journal does not record the real hash."""
