@@ -74,9 +74,15 @@ class TerminalDriver(LinuxDriver):
     """Draws on standard output instead of standard error, and exits if the terminal closes."""
 
     def __init__(self, app: App[Any], **options: Any) -> None:
-        super().__init__(app, **options)  # pyright: ignore[reportUnknownMemberType]
+        stderr = sys.__stderr__
         assert sys.__stdout__ is not None
-        self._file: Any = _TerminalOutput(sys.__stdout__, lambda: app.call_later(app.exit))
+        output = _TerminalOutput(sys.__stdout__, lambda: app.call_later(app.exit))
+        # The driver has no parameter for its stream, and keeps the `sys.__stderr__` that it finds.
+        sys.__stderr__ = output  # pyright: ignore[reportAttributeAccessIssue]
+        try:
+            super().__init__(app, **options)  # pyright: ignore[reportUnknownMemberType]
+        finally:
+            sys.__stderr__ = stderr  # pyright: ignore[reportAttributeAccessIssue]
 
 
 class TerminalApp(App[None]):
