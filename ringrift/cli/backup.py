@@ -58,10 +58,8 @@ def now(
 @app.command
 def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
     """Show a running node's backup status. Exits 1 unless its last backup was complete."""
-    from ringrift.ops.backups import fetch_backup_status
-
     with open_client(target) as client:
-        _print_status(fetch_backup_status(client), as_json)
+        _print_status(client.backup(), as_json)
 
 
 @app.command(name="list")

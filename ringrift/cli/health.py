@@ -6,7 +6,6 @@ ringrift circuits gpu-3
 ringrift circuits reset gpu-3
 """
 
-from http import HTTPStatus
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
@@ -115,18 +114,9 @@ def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJs
 
 def _fetch_circuits(client: "Client", status: StatusView, node_id: str) -> tuple[CircuitView, ...]:
     """Return all circuit breakers of a node, or exit with code 1 if they are unknown."""
-    from ringrift.client import RefusedError
-
     if node_id == status.node_id:
-        if status.circuits is None:
-            raise UserError(UNSUPPORTED_MESSAGE, exit_code=1)
-        return status.circuits
-    try:
-        detail = client.node(node_id)
-    except RefusedError as error:
-        if error.status == HTTPStatus.NOT_FOUND:
-            raise UserError(UNSUPPORTED_MESSAGE, exit_code=1) from error
-        raise
+        return status.circuits or ()
+    detail = client.node(node_id)
     if detail.circuits is None:
         raise UserError(
             f"Cannot list the circuit breakers of {detail.node.name}: {detail.error}", exit_code=1

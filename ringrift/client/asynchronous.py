@@ -156,8 +156,7 @@ class AsyncClient:
         """Return models, reusing the previous response if they have not changed.
 
         Args:
-            query: The filters and the page size. By default, every model is returned. Older nodes
-                ignore everything but `config`.
+            query: The filters and the page size. By default, every model is returned.
         """
         query = query or ModelQuery()
         params = omit_none(
@@ -193,8 +192,8 @@ class AsyncClient:
         Args:
             limit: The maximum number of events, from 1 to 1000.
             after: Return the first events after this sequence number instead of the latest.
-            match: Words that must all occur in an event. Older nodes ignore this filter.
-            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
+            match: Words that must all occur in an event.
+            names: Event types to select, such as `MODEL_PROMOTED`.
 
         Returns:
             The matching events, oldest first.
@@ -209,11 +208,7 @@ class AsyncClient:
         return await self._call("GET", "/settings", SettingsView)
 
     async def day(self) -> DayView:
-        """Return games, CPU load and cluster health for the last 24 hours.
-
-        Raises:
-            RefusedError: The node's version does not have this route (status 404).
-        """
+        """Return games, CPU load and cluster health for the last 24 hours."""
         return await self._call("GET", "/day", DayView)
 
     async def hour(self) -> DayView:
@@ -223,7 +218,7 @@ class AsyncClient:
     async def work(
         self, *, state: str | None = None, limit: int | None = None, offset: int = 0
     ) -> tuple[WorkView, ...]:
-        """Return work items: claimed, then pending, then finished. Older nodes return all items.
+        """Return work items: claimed, then pending, then finished.
 
         Args:
             state: Only items in this state, such as `failed`.
@@ -356,7 +351,7 @@ class AsyncClient:
             report: The report, which replaces the previous report of its source.
 
         Raises:
-            RefusedError: The report is invalid or too large, or the node is too old (status 404).
+            RefusedError: The report is invalid or too large.
         """
         async with self._request("POST", "/fleet", content=msgspec.json.encode(report)) as response:
             await self._read_body(response)

@@ -8,7 +8,7 @@ import httpx
 import msgspec
 
 from ringrift.client.addresses import Remote, peer_url, tls_context
-from ringrift.client.errors import ClientError, CredentialsError, NotRunningError
+from ringrift.client.errors import CredentialsError, NotRunningError
 from ringrift.client.racing import find_reachable
 from ringrift.client.responses import decode_response, parse_error_response
 from ringrift.client.transport import HEADERS
@@ -99,9 +99,6 @@ def post_with_failover(
                 response = http.post(f"{url}{path}", content=body, extensions=checks)
             except httpx.TransportError as error:
                 errors[url] = error
-                continue
-            if response.status_code == 401 and path == "/reissue":
-                errors[url] = ClientError("its release cannot replace certificates; upgrade it")
                 continue
             if response.status_code in _RETRYABLE or response.is_server_error:
                 errors[url] = parse_error_response(response.status_code, response.content)

@@ -155,8 +155,7 @@ class Client:
         """Return models, reusing the previous response if they have not changed.
 
         Args:
-            query: The filters and the page size. By default, every model is returned. Older nodes
-                ignore everything but `config`.
+            query: The filters and the page size. By default, every model is returned.
         """
         query = query or ModelQuery()
         params = omit_none(
@@ -192,8 +191,8 @@ class Client:
         Args:
             limit: The maximum number of events, from 1 to 1000.
             after: Return the first events after this sequence number instead of the latest.
-            match: Words that must all occur in an event. Older nodes ignore this filter.
-            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
+            match: Words that must all occur in an event.
+            names: Event types to select, such as `MODEL_PROMOTED`.
 
         Returns:
             The matching events, oldest first.
@@ -208,11 +207,7 @@ class Client:
         return self._call("GET", "/settings", SettingsView)
 
     def day(self) -> DayView:
-        """Return games, CPU load and cluster health for the last 24 hours.
-
-        Raises:
-            RefusedError: The node's version does not have this route (status 404).
-        """
+        """Return games, CPU load and cluster health for the last 24 hours."""
         return self._call("GET", "/day", DayView)
 
     def hour(self) -> DayView:
@@ -222,7 +217,7 @@ class Client:
     def work(
         self, *, state: str | None = None, limit: int | None = None, offset: int = 0
     ) -> tuple[WorkView, ...]:
-        """Return work items: claimed, then pending, then finished. Older nodes return all items.
+        """Return work items: claimed, then pending, then finished.
 
         Args:
             state: Only items in this state, such as `failed`.
@@ -354,7 +349,7 @@ class Client:
             report: The report, which replaces the previous report of its source.
 
         Raises:
-            RefusedError: The report is invalid or too large, or the node is too old (status 404).
+            RefusedError: The report is invalid or too large.
         """
         with self._request("POST", "/fleet", content=msgspec.json.encode(report)) as response:
             self._read_body(response)

@@ -17,7 +17,7 @@ from ringrift.doctor.check import (
     unknown,
     warning,
 )
-from ringrift.doctor.context import OLDER_NODE, Context, list_live_nodes
+from ringrift.doctor.context import Context, list_live_nodes
 from ringrift.doctor.credentials import AUTHORITY_COMMAND, RENEWAL_OVERDUE_S
 from ringrift.wire.problems.kinds import CLOCK_SKEW, NO_SIGNER
 from ringrift.wire.views import NodeView
@@ -144,7 +144,7 @@ def check_versions(context: Context) -> Finding:
             fix="install the cluster's version on this machine, or upgrade and restart the node",
         )
     if active is None:
-        return unknown(f"the state format is {OLDER_NODE}")
+        return unknown("the node has not received the cluster state yet")
     value = f"{build} on {plural(len(live), 'node')}, state format {active}"
     return _report_partial(value, [node for node in live if node.version is None])
 

@@ -40,7 +40,6 @@ from ringrift.wire.views import LoopView, NodeView, SettingView, StatusView
 NOT_RUNNING = "no node is running"
 NO_CLUSTER = "this machine is not a cluster member"
 STANDALONE = "the node is standalone"
-OLDER_NODE = "not reported by this node's version"
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,8 +74,6 @@ def _report_no_quorum(status: StatusView, value: str, fix: str) -> Finding:
 def check_problems(context: Context) -> Finding:
     """Return the finding for the case that every reported problem belongs to another check."""
     status = context.require_status()
-    if status.problems is None:
-        return not_applicable("this node's version does not report problems")
     if status.healthy is None or not status.voter_quorum_ok:
         return unknown("the node is not ready")
     return ok("none besides those reported here" if status.problems else "none")

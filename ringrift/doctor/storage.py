@@ -10,7 +10,7 @@ from ringrift.doctor.check import (
     unknown,
     warning,
 )
-from ringrift.doctor.context import OLDER_NODE, Context, list_live_nodes
+from ringrift.doctor.context import Context, list_live_nodes
 from ringrift.wire.views import BackupAgeView, StatusView
 
 MAX_MISSED_BACKUPS = 3
@@ -23,7 +23,7 @@ def check_replicas(context: Context) -> Finding:
     status = context.require_status()
     replicas = status.replicas
     if replicas is None:
-        return unknown(f"not counted yet, or {OLDER_NODE}")
+        return unknown("not counted yet")
     if not replicas.files:
         return not_applicable("no games or models are stored yet")
     live = list_live_nodes(status)
@@ -59,8 +59,6 @@ def check_replicas(context: Context) -> Finding:
 def check_backups(context: Context) -> Finding:
     """Check that every node with a backup destination has completed a backup recently."""
     status = context.require_status()
-    if status.backups is None:
-        return unknown(OLDER_NODE)
     if not status.backups:
         return _report_no_backups(status)
 
@@ -89,8 +87,6 @@ def check_backups(context: Context) -> Finding:
 def _report_no_backups(status: StatusView) -> Finding:
     if len(status.nodes) < 2 or not any(config.games for config in status.configs):
         return not_applicable("backup.to is not set")
-    if len({node.version for node in list_live_nodes(status)}) > 1:
-        return unknown("no node reports backups, but older nodes cannot report them")
     return warning(
         "no live node makes backups",
         cause="games and models exist only on the cluster's own disks",

@@ -4,12 +4,11 @@ import datetime as dt
 import os
 import time
 from collections.abc import Sequence
-from http import HTTPStatus
 from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.format import plural
-from ringrift.client import Client, RefusedError
+from ringrift.client import Client
 from ringrift.node.data.backup.catalog import SnapshotSummary
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.receipt import read_last_location
@@ -29,21 +28,9 @@ POLL_INTERVAL_S = 0.25
 MAX_LISTED_ERRORS = 10
 
 
-def fetch_backup_status(client: Client) -> BackupView:
-    """Return a node's backup status."""
-    try:
-        return client.backup()
-    except RefusedError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        raise UserError(
-            "This node's version does not support `ringrift backup`. Upgrade it.", exit_code=1
-        ) from error
-
-
 def run_backup(client: Client, request: BackupRequest, reporter: Reporter) -> BackupView:
     """Make a node write its backup, and return its status afterwards."""
-    view = fetch_backup_status(client)
+    view = client.backup()
     if view.state == "disabled":
         raise UserError(view.message)
     view = started = client.start_backup(request)

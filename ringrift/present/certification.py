@@ -19,7 +19,7 @@ PHASES: Final[dict[PanelPhase, str]] = {
 
 def classify_promotion(model: ModelView) -> Literal["certified", "uncertified"] | None:
     """Return whether a panel certified a model's promotion, or None if it was never champion."""
-    if model.is_certified:
+    if model.certified:
         return "certified"
     return "uncertified" if model.status == "champion" or model.was_champion else None
 

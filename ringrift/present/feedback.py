@@ -66,7 +66,7 @@ def describe_signal(view: FeedbackView) -> str:
         case "regression":
             even = 100 / count_players(view.config)
             return f"latest model scores {even - signal:.0f} %"
-        case "growth" if view.cause:  # Earlier releases report another signal, without a cause.
+        case "growth" if view.cause:
             return f"{view.cause} in {text.abbreviate(signal)} games"
         case _:
             return f"{signal:.1f} {view.unit}"
@@ -84,11 +84,7 @@ def list_effects(view: FeedbackView) -> list[str]:
     """List what a loop changes. The list is empty while the loop is neutral."""
     is_switch = view.name in _SWITCH_EFFECTS
     effects = [_SWITCH_EFFECTS[view.name]] if is_switch and view.factor != 1 else []
-    adjustments = view.adjustments
-    if adjustments is None:  # An earlier release reports only one factor.
-        is_neutral = is_switch or view.factor == 1
-        adjustments = {} if is_neutral else {view.effect.removeprefix("self-play "): view.factor}
     return effects + [
         f"{_ADJUSTMENT_LABELS.get(name, name)} ×{round(factor, 2):g}"
-        for name, factor in adjustments.items()
+        for name, factor in (view.adjustments or {}).items()
     ]

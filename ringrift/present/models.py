@@ -13,7 +13,7 @@ _STATUS_LABELS: Final = {"generator": "self-play", "retired": "replaced"}
 
 def format_role(model: ModelView) -> str:
     """Return a model's status for display. The CPU champion's title takes precedence."""
-    is_second_title = model.is_cpu_champion and model.status != "champion"
+    is_second_title = model.cpu_champion and model.status != "champion"
     return "CPU champion" if is_second_title else format_status(model.status)
 
 

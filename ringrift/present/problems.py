@@ -65,10 +65,9 @@ def _list_incomplete_states(status: StatusView) -> list[Verdict]:
 
 
 def _assess_problems(status: StatusView) -> list[Verdict]:
-    if status.problems is None:  # Older nodes report only their own health.
-        return [_describe_node_health(status.voter_quorum_ok and status.healthy)]
-    problems = sum(problem.severity == "problem" for problem in status.problems)
-    warnings = len(status.problems) - problems
+    severities = [problem.severity for problem in status.problems or ()]
+    problems = severities.count("problem")
+    warnings = len(severities) - problems
     verdicts: list[Verdict] = []
     if problems:
         verdicts.append(Verdict(f"▲ {plural(problems, 'problem')}", "bad"))

@@ -39,7 +39,7 @@ def _is_builtin(config: ConfigView, model: str | None) -> bool:
 
 
 def has_report(configs: Sequence[ConfigView]) -> bool:
-    """Return False for an older node, and until a node has fitted its ratings."""
+    """Return False until a node has fitted its ratings."""
     return any(config.trend is not None and config.trend.builtin_model for config in configs)
 
 
@@ -86,7 +86,7 @@ def format_learning_cell(config: ConfigView) -> str:
 
 
 def format_served(config: ConfigView) -> str:
-    """Name the model that is served. An older node reports only its hash."""
+    """Name the model that is served."""
     if _is_builtin(config, config.cpu_champion):
         return BUILTIN
     if config.served_generation is None:

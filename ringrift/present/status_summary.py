@@ -122,10 +122,6 @@ def _describe_queue(status: StatusView) -> Iterator[str]:
 
 
 def _describe_pending(status: StatusView) -> Iterator[str]:
-    if status.wait_reasons is None:
-        if status.work_counts.get("pending"):
-            yield "reasons unknown; this node's version does not report them"
-        return
     for group in sort_wait_reasons(status):
         state = "blocked" if group.reason.blocked else "waiting"
         yield f"{group.count:,} {state}: {group.reason.text}"

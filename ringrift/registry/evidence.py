@@ -50,4 +50,4 @@ def obtain_certificate(
             break
         sleep(POLL_INTERVAL_S)
         model = registry.find(model.sha256, model.config)
-    return load_archived_details(registry, model) if model.is_certified else model
+    return load_archived_details(registry, model) if model.certified else model

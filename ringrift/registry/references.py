@@ -138,7 +138,7 @@ def list_matches(reference: ModelReference, models: Sequence[ModelView]) -> list
         case "champion":
             return [model for model in models if model.status == "champion"]
         case "cpu-champion":
-            return [model for model in models if model.is_cpu_champion]
+            return [model for model in models if model.cpu_champion]
         case "latest":
             oldest_first = sorted(models, key=lambda model: model.generation)
             return list({model.config: model for model in oldest_first}.values())

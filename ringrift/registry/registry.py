@@ -150,7 +150,7 @@ class ModelRegistry:
         """Return models, oldest first within each game configuration.
 
         Args:
-            query: The models to select, by default all. A stopped or older node may return more.
+            query: The models to select, by default all. A stopped node may return more.
         """
         return self._source.list_models(query, live_only=False)
 

@@ -365,7 +365,7 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
         source: A label for the model's origin.
         parent: The hash of the model that it was trained from.
         state: The hash of its optimizer state file.
-        outlook: Set if the model uses lookahead features, which older nodes cannot load.
+        outlook: Set if the model uses lookahead features.
         lookahead_version: The version of those features, unless that is 1.
     """
 

@@ -179,8 +179,6 @@ def _active_kinds(node: NodeView) -> tuple[str, ...]:
 def _check_last_champion(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
     if not isinstance(action, SetChampion) or action.model is not None:
         return
-    if status.active_format is None:  # Release 0.1.0 rejects no descendants.
-        return
     config = next((each for each in status.configs if each.name == action.config), None)
     if config is None or config.champion is None or config.champion_before is not None:
         return

@@ -122,7 +122,7 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         backup: Its latest backup, or None if backups are not configured.
         format_hold: Its state format hold, if it has one.
         fleet: The unexpired fleet reports that were sent to it.
-        problems: The problems that only it can detect. None on earlier releases.
+        problems: The problems that only it can detect.
         join_requests: The join requests that it holds.
     """
 

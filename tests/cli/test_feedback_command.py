@@ -17,9 +17,11 @@ from tests.support.fake_node import FakeNode, fake_node
 VELOCITY = FeedbackView(
     name="velocity", config="hex8_2p", signal=12.0, error=3.0, age_s=61.0,
     unit="Elo for an hour of a slot", effect="its share of selfplay", factor=1.5, low=0.5,
-    high=1.5, on=False,
+    high=1.5, on=False, adjustments={"share": 1.5},
 )  # fmt: skip
-UNMEASURED = replace(VELOCITY, signal=None, error=None, age_s=None, factor=1.0, on=True)
+UNMEASURED = replace(
+    VELOCITY, signal=None, error=None, age_s=None, factor=1.0, on=True, adjustments={}
+)
 
 
 @pytest.fixture
@@ -40,7 +42,7 @@ def test_feedback_shows_signals_and_effects(node: FakeNode, data: Path) -> None:
     header, first, second = (" ".join(line.split()) for line in lines)
     assert header == "CONFIG LOOP STATE SIGNAL ±95% AGE EFFECT"
     assert first.startswith("hex8_2p velocity off +12 Elo per slot-hour 5.9 1 min")
-    assert first.endswith("its share of selfplay ×1.5 if on")
+    assert first.endswith("share ×1.5 if on")
     assert second == "hex8_2p velocity on no data yet – – no change"
     rows = json.loads(ringrift("feedback", "--json", "--data", data).stdout)
     assert [row["signal"] for row in rows] == [12.0, None]

@@ -770,13 +770,14 @@ def test_files_of_running_jobs_may_still_be_replicating(site: Site) -> None:
     assert site.diagnose("replicas")["replicas"].state == "ok"
 
 
-def test_values_missing_from_an_older_node_are_unknown(site: Site) -> None:
+def test_values_that_are_not_reported_yet_are_unknown(site: Site) -> None:
     fields = ("inbound", "clock_offset_s", "certificate_expires_s", "signer", "kinds")
     site.update_node(*NAMES, **dict.fromkeys(fields))
-    site.update(replicas=None, backups=None, active_format=None, loops=())
+    site.update(replicas=None, active_format=None, loops=())
     results = site.diagnose()
     assert list_flagged(results) == {}
     expected = {spec.id for spec in CHECKS if spec.family == "cluster"} | {"inbound"}
+    expected.remove("backups")
     assert {name for name, result in results.items() if result.state == "unknown"} == expected
 
 

@@ -83,5 +83,5 @@ def test_panel_refills_a_seat_and_then_falls_back() -> None:
             first.until(kill_seated_worker)
             first.until(has_verdict)
             (model,) = [it for it in first.client.models().models if it.sha256 == killed_during[-1]]
-            assert (model.verdict.decision, model.is_certified) == ("promoted", is_certified)
+            assert (model.verdict.decision, model.certified) == ("promoted", is_certified)
             assert event in ringrift("events", "--json", "--match", event, "--data", first.data)

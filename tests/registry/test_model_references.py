@@ -122,7 +122,3 @@ def test_cpu_champion_is_the_marked_model_and_champion_keeps_its_meaning() -> No
     assert select_model(parse_reference("hex8_2p:champion"), [small, large]) is large
     with pytest.raises(ModelReferenceError):
         select_model(parse_reference("cpu-champion"), [large])
-
-
-def test_cpu_champion_of_an_older_node_is_its_small_champion() -> None:
-    assert select("cpu-champion") is MODELS[0]

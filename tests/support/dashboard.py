@@ -218,8 +218,9 @@ VELOCITY = FeedbackView(
     low=0.5,
     high=1.5,
     on=True,
+    adjustments={"share": 1.5},
 )
-UNKNOWN = change(VELOCITY, signal=None, error=None, age_s=None, factor=1.0)
+UNKNOWN = change(VELOCITY, signal=None, error=None, age_s=None, factor=1.0, adjustments={})
 REJECTED = "networks in a row that were rejected"
 FEEDBACK = (
     VELOCITY,

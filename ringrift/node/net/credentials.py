@@ -55,7 +55,7 @@ MAX_EXPIRED_BACKOFF_S = 10.0
 REISSUE_INTERVAL_S = 600.0
 """The time between requests for a server name while the signer runs an earlier release."""
 TOKEN_REQUIRED = 428
-"""The status for a non-voter without a token. Releases without `/reissue` respond with 401."""
+"""The status for a non-voter without a token."""
 UNHEALTHY_DAYS = 5.0
 SIGNER_WARNING_DAYS = 60.0
 """Warn when a voter's signing certificate expires within this many days."""

@@ -100,7 +100,7 @@ def _can_take_cpu_title(data: ClusterData, sha256: str) -> bool:
     if not _is_promotable(data, sha256):
         return False
     model = data.models.by_hash[sha256]
-    return _has_cpu_title(data, model.config) and not model.is_cpu_champion
+    return _has_cpu_title(data, model.config) and not model.cpu_champion
 
 
 def _was_changed(data: ClusterData, name: str) -> bool:

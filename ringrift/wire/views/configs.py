@@ -146,7 +146,7 @@ class ConfigView(View, frozen=True):
         candidates: The models that have no verdict yet.
         cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
         cpu_champion_before: The model that a rollback of a separate CPU champion would restore.
-        learning: Whether training makes the models stronger. None from older nodes.
+        learning: Whether training makes the models stronger.
         trend: The gain per doubling of games and over the built-in model, once ratings are fitted.
         removed: Whether `pipeline.configs` omits it, so that no further jobs are scheduled.
         served_generation: The generation of `cpu_champion`, which is the model that is served.

@@ -68,7 +68,7 @@ class LoopView(View, frozen=True):
         figures: Loop-specific metrics.
         since_s: Seconds since its health last changed.
         advice: A suggested fix for its current failure.
-        display_name: The name for operators, such as `peer port`. Older nodes omit it.
+        display_name: The name for operators, such as `peer port`.
     """
 
     name: str
@@ -102,7 +102,7 @@ class CircuitView(View, frozen=True):
         retry_in_s: Seconds until the next attempt.
         reason: The latest error message.
         tier: The escalation tier, from 1. Each tier allows a longer delay between attempts. None
-            if the breaker is closed, or its node runs an earlier release.
+            if the breaker is closed.
         max_tier: The last tier of this breaker.
     """
 
@@ -130,7 +130,7 @@ class ProblemView(View, frozen=True):
         since_s: The problem's duration in seconds.
         remedy: An action that resolves it, if there is one.
         fix: The steps that resolve it.
-        loops: The background loops that report it. Empty on earlier releases.
+        loops: The background loops that report it.
         key: What identifies it among problems of its kind, if that is not `about`.
     """
 

@@ -46,7 +46,7 @@ class FeedbackView(View, frozen=True):
         by: The member that disabled it.
         since_s: Seconds since the factor last changed.
         adjustments: Every multiplier other than 1, keyed by `share`, `temperature`,
-            `sample_reuse`, `learning_rate` or `batch_size`. None on earlier releases.
+            `sample_reuse`, `learning_rate` or `batch_size`.
         cause: The problem that the loop responds to, if the signal does not identify it.
     """
 

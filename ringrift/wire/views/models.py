@@ -4,7 +4,6 @@ from typing import Literal
 
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Certificate
-from ringrift.wire.presets import GPU_ONLY_PRESETS, find_preset
 from ringrift.wire.views.base import View
 from ringrift.wire.views.panels import PanelView
 
@@ -268,15 +267,15 @@ class ModelView(View, frozen=True):
         archived: For an old model, what is known of its verdict without reading its evidence file.
         endorsement: A voter's signature of the certificate under the cluster root.
         certified: Whether a panel certified its promotion, even if the certificate is archived or
-            omitted. None before the verdict, and from older nodes.
+            omitted. None before the verdict.
         evaluators: Each node's results against the champion, in a current or recent test.
-        cpu_champion: Whether it is the best model that needs no GPU. None from older nodes.
-        track: Its training track, such as `gpu`. Empty for the main track, and from older nodes.
+        cpu_champion: Whether it is the best model that needs no GPU.
+        track: Its training track, such as `gpu`. Empty for the main track.
         compute_s: The configuration's estimated slot time up to this model, if known.
         smoothed: Its point on the Elo curve, which also uses the ratings of its neighbors.
         gain: Its lead over the starting model, smoothed in the same way.
         champion_gap_error: For a recent champion, the standard error of the current one's lead.
-        published_at: When it was published, in Unix seconds. None from older nodes.
+        published_at: When it was published, in Unix seconds.
         held_title: Whether a title's history or this node's events record it as a holder. Unlike
             `verdict`, this survives a rollback.
     """
@@ -320,21 +319,9 @@ class ModelView(View, frozen=True):
         return promoted or self.status == "champion"
 
     @property
-    def is_cpu_champion(self) -> bool:
-        """Like `cpu_champion`, but an older node's champion counts if it needs no GPU."""
-        if self.cpu_champion is not None:
-            return self.cpu_champion
-        return self.status == "champion" and find_preset(self.architecture) not in GPU_ONLY_PRESETS
-
-    @property
     def is_current(self) -> bool:
         """Whether it is a champion, a CPU champion or a self-play model."""
-        return self.status in ("champion", "generator") or self.is_cpu_champion
-
-    @property
-    def is_certified(self) -> bool:
-        """Whether a panel certified its promotion. Unlike `certified`, it works for older nodes."""
-        return bool(self.certified) or self.certificate is not None
+        return self.status in ("champion", "generator") or bool(self.cpu_champion)
 
 
 class ModelsView(View, frozen=True):
@@ -347,8 +334,8 @@ class ModelsView(View, frozen=True):
         models: The models, oldest first.
         baselines: Baseline ratings, by game configuration and baseline name.
         counts: The number of models of each game configuration, including those that the request
-            did not select. Older nodes omit it.
-        trends: The trend of each game configuration. Older nodes omit it.
+            did not select.
+        trends: The trend of each game configuration.
     """
 
     at: float
@@ -361,7 +348,7 @@ class ModelsView(View, frozen=True):
 
 
 class ModelQuery(View, frozen=True):
-    """The parameters of `GET /models`. Older nodes ignore all but `config`.
+    """The parameters of `GET /models`.
 
     Attributes:
         config: Only this game configuration.

@@ -183,7 +183,7 @@ def test_endorsement_of_a_revoked_voter_or_another_root_is_replaced(cluster: Clu
 def test_export_waits_for_the_endorsement_but_not_forever(cluster: Cluster) -> None:
     model = cluster.promote()
     found = obtain_certificate(cluster, cluster.find(model), sleep=lambda _: None)
-    assert found.is_certified and found.endorsement is None
+    assert found.certified and found.endorsement is None
     assert cluster.verify_export(model, sleep=lambda _: cluster.endorse()) == "n1"
 
 
@@ -202,7 +202,7 @@ def test_listing_without_details_shows_which_promotions_are_certified(cluster: C
     cluster.promote()
     cluster.endorse()
     views = list(select_models(cluster.list_models(), ModelQuery(details=False)))
-    assert [view.is_certified for view in views] == [False, True]
+    assert [view.certified for view in views] == [False, True]
     assert (views[1].certificate, views[1].endorsement) == (None, None)
 
 
@@ -226,7 +226,7 @@ def test_archived_verdict_keeps_its_certificate_and_its_views(aged: Cluster) -> 
 
     after = [aged.find(model) for model in models]
     assert [(view.verdict.checks, view.certificate) for view in after] == [((), None)] * 2
-    assert [view.is_certified for view in after] == [False, True]
+    assert [view.certified for view in after] == [False, True]
     assert [*map(describe_basis, after)] == [*map(describe_basis, before)]
     assert [load_archived_details(aged, view) for view in after] == before
     assert aged.verify_export(aged.promoted) == "n1"
@@ -237,7 +237,7 @@ def test_export_fails_rather_than_dropping_a_certificate(aged: Cluster) -> None:
     aged.blobs.remove(aged.blobs.hashes())
     with pytest.raises(ModelUnavailableError):
         aged.verify_export(aged.promoted)
-    assert not obtain_certificate(aged, aged.find(aged.rejected)).is_certified
+    assert not obtain_certificate(aged, aged.find(aged.rejected)).certified
 
 
 def test_certificate_stays_in_the_state_until_it_is_endorsed(aged: Cluster) -> None:

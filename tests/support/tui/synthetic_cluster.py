@@ -649,8 +649,9 @@ def _build_score(last: float, *names: str) -> v.HealthView:
 
 
 def _build_feedback(name: str, config: str) -> v.FeedbackView:
+    is_active = name in ("velocity", "promotion")
     return v.FeedbackView(
         name=name, config=config, signal=None if name == "growth" else 2.0, error=None, age_s=240,
-        unit="", effect="self-play share", factor=1.25 if name in ("velocity", "promotion") else 1,
-        low=0.5, high=1.5, on=name != "promotion",
+        unit="", effect="self-play share", factor=1.25 if is_active else 1,
+        low=0.5, high=1.5, on=name != "promotion", adjustments={"share": 1.25} if is_active else {},
     )  # fmt: skip

@@ -5,7 +5,7 @@
 - The growth track tries a slightly larger CPU model from time to time (see `models.growth`).
 - Each preset in `pipeline.extra_networks` has a track with the preset's name.
 
-All tracks compete for the same titles. Before state format 13 there is only the main track.
+All tracks compete for the same titles.
 """
 
 import heapq

@@ -78,11 +78,7 @@ def _list_problems(scan: Scan, node: str) -> Iterator[ProblemView]:
 
 def _describe_unreported(observed: Observation, node: str, loop: str) -> ProblemView:
     """Describe a failing loop of which gossip carries only the name."""
-    received = observed.get_report(node)
-    because = "unknown: the node runs an earlier release, or has not sent its report yet"
-    for view in received.report.failing_loops if received else ():
-        if view.name == loop:
-            because = f"unknown: the node runs an earlier release, and reports only: {view.reason}"
+    because = "unknown: the node has not sent its report yet"
     label = next((view.label for view in observed.loops if view.name == loop), loop)
     fix = [FixStep("Show the cause and its fix", ("health",))]
     problem = sanitize_problem(kinds.LOOP_FAILS.build(because, name=label, fix=fix))

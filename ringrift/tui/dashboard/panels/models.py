@@ -44,7 +44,7 @@ CHECK_SYMBOLS: Final = {True: good("✓"), False: bad("✗"), None: dim("○")}
 
 def format_model_status(model: ModelView) -> Span:
     """Return a model's status with its symbol."""
-    if model.is_cpu_champion and model.status != "champion":
+    if model.cpu_champion and model.status != "champion":
         return Span(f"☆ {format_role(model)}", theme.CHAMPION)
     return MODEL_STATUSES[model.status]
 
@@ -88,7 +88,7 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
     headline, explanation = explain_verdict(models, model)
     lines = wrap(headline, width, theme.STRONG) + wrap(explanation, width, theme.MUTED)
     if basis := certification.describe_basis(model):
-        style = theme.GOOD if model.is_certified else theme.MUTED
+        style = theme.GOOD if model.certified else theme.MUTED
         lines += wrap(f"Evidence: {basis}.", width, style)
     if model.archived is not None:
         command = f"ringrift models show {model.sha256[:12]}"

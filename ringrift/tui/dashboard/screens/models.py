@@ -141,11 +141,6 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
             else Span(text.losses(stats.holdout_policy_loss, stats.holdout_value_loss))
         )
 
-    def get_architecture(model: ModelView) -> str:
-        # Older nodes report the architecture only in the training statistics.
-        trained = None if model.training is None else model.training.architecture
-        return text.architecture(model.architecture or trained)
-
     models = data.models.by_config.get(config, [])
     is_loaded = data.get(queries.MODELS) is not None
     return Table(
@@ -174,7 +169,9 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
                 drop=5,
             ),
             Column("AGE", lambda m: dim(text.about(m.age_s)), lambda m: m.age_s, True, drop=3),
-            Column("ARCHITECTURE", lambda model: dim(get_architecture(model)), drop=7),
+            Column(
+                "ARCHITECTURE", lambda model: dim(text.architecture(model.architecture)), drop=7
+            ),
         ],
         rows=models[::-1],
         key=lambda model: model.sha256,
@@ -182,7 +179,8 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         empty="No models yet" if is_loaded else data.explain_missing(queries.MODELS),
         subjects=lambda model: {"model": model.sha256, "config": model.config},
         search=lambda m: (
-            f"{m.generation} {m.sha256} {format_model_status(m).text} {get_architecture(m)}"
+            f"{m.generation} {m.sha256} {format_model_status(m).text} "
+            f"{text.architecture(m.architecture)}"
         ),
     )
 
