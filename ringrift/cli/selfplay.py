@@ -193,7 +193,7 @@ class ProgressDisplay:
         elif line.rate:
             left = (line.total - line.done) / line.rate
         speeds = {"games": line.rate} | {
-            name: line.figures.get(f"{name}_per_s") for name in ("decisions", "evaluations")
+            name: line.metrics.get(f"{name}_per_s") for name in ("decisions", "evaluations")
         }
         return "  ".join(
             [

@@ -22,12 +22,12 @@ _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
 T = TypeVar("T")
 
 
-def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
+def request_join(token: Token, request: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
     """Join a cluster, trying each address in the token until a signer responds.
 
     Args:
         token: The decoded join token.
-        wish: The join request, including the certificate signing request.
+        request: The join request, including the certificate signing request.
         proxy: The proxy to connect through, if any.
 
     Returns:
@@ -41,17 +41,17 @@ def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) ->
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
     urls = [peer_url(place) for place in token.places]
-    body = msgspec.json.encode(wish)
+    body = msgspec.json.encode(request)
     return post_with_failover(context, urls, "/join", body, JoinReply, proxy, is_secret=True)
 
 
-def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
+def request_renewal(remote: Remote, places: Sequence[Place], request: RenewRequest) -> RenewReply:
     """Renew a member's certificate.
 
     Args:
         remote: The first node to try, and the current credentials.
         places: Fallback addresses.
-        wish: The certificate signing request.
+        request: The certificate signing request.
 
     Returns:
         The new certificate chain.
@@ -61,7 +61,7 @@ def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest)
     """
     urls = [remote.url, *map(peer_url, places)]
     return post_with_failover(
-        remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
+        remote.context(), urls, "/renew", msgspec.json.encode(request), RenewReply, remote.proxy
     )
 
 

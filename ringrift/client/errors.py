@@ -36,8 +36,8 @@ class RefusedError(ClientError):
             None for other errors, and in clusters below state format 11.
     """
 
-    def __init__(self, sentence: str, status: int = 0, code: str | None = None) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, status: int = 0, code: str | None = None) -> None:
+        super().__init__(message)
         self.status = status
         self.code = code
 

@@ -189,8 +189,8 @@ def check_attempts(
 
     A job that is interrupted saves its games, so new games alone do not show that work finishes.
     """
-    sick = {problem.about for problem in before.problems or () if problem.subject == "node"}
-    working = {item.node for item in start.work if item.state == "claimed"} - sick
+    unhealthy = {problem.about for problem in before.problems or () if problem.subject == "node"}
+    working = {item.node for item in start.work if item.state == "claimed"} - unhealthy
     failed = sorted(node for node in errors if node in working)
     if 2 * len(failed) <= len(working):
         return None

@@ -67,7 +67,7 @@ def plan_deployment(
     Raises:
         FleetError: Creating a cluster is not safe, or a second signer needs the missing root key.
     """
-    founder = _choose_founder(inventory, states, usable, has_root_key)
+    creator = _choose_creator(inventory, states, usable, has_root_key)
     voters = [
         host.name
         for host in inventory.hosts
@@ -75,15 +75,15 @@ def plan_deployment(
         and (states[host.name].votes if states[host.name].node_id else host.role == "voter")
     ]
     wanted = sum(host.role == "voter" for host in inventory.hosts)
-    signers = _count_signers(inventory, states) + (founder is not None)
+    signers = _count_signers(inventory, states) + (creator is not None)
     # Every quorum then includes a signer, provided that the number of voters is odd.
     missing = max(min(MIN_SIGNERS, wanted), (wanted + 1) // 2) - signers
-    candidates = [host for host in voters if host in usable and host != founder]
+    candidates = [host for host in voters if host in usable and host != creator]
     candidates = [host for host in candidates if not states[host].signs]
     candidates.sort(key=lambda host: states[host].has_process)  # A running node must restart.
     new_signers = candidates[: max(0, missing)]
     warnings = _describe_role_changes(inventory, states) + _describe_shared_settings(states)
-    key_is_coming = founder is not None or any(state.has_root_key for state in states.values())
+    key_is_coming = creator is not None or any(state.has_root_key for state in states.values())
     if new_signers and not (has_root_key or key_is_coming):
         if signers < MIN_SIGNERS:
             raise RefusedRequestError(
@@ -95,7 +95,7 @@ def plan_deployment(
     if wanted < MIN_SIGNERS:
         warnings.append("The only voter is also the only signer. Use three voters if you can.")
     steps = {
-        host: _plan_host(state, creates=host == founder, authorizes=host in new_signers)
+        host: _plan_host(state, creates=host == creator, authorizes=host in new_signers)
         for host, state in states.items()
         if host in usable
     }
@@ -119,7 +119,7 @@ def _plan_host(state: HostState, *, creates: bool, authorizes: bool) -> list[Ste
     return [step for step in Step if needed[step]]
 
 
-def _choose_founder(
+def _choose_creator(
     inventory: Inventory,
     states: Mapping[str, HostState],
     usable: Collection[str],

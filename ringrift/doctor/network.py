@@ -215,14 +215,14 @@ def _accepts_connections(status: StatusView) -> bool | None:
     if any(node.id == status.node_id and node.inbound is False for node in status.nodes):
         return False
     loop = find_loop(status, "reachability")
-    figures = loop.figures if loop else {}
+    metrics = loop.figures if loop else {}
     # A voter keeps its status `unknown` after failed tests, because it must not switch to relays.
-    failures = figures.get("dial_back_failures")
-    if figures.get("status") == "unreachable" or (
+    failures = metrics.get("dial_back_failures")
+    if metrics.get("status") == "unreachable" or (
         isinstance(failures, int) and failures >= MIN_DIAL_BACK_FAILURES
     ):
         return False
-    return True if figures.get("dial_back") == "reachable" else None
+    return True if metrics.get("dial_back") == "reachable" else None
 
 
 def _explain_missing_test(status: StatusView) -> str:

@@ -95,7 +95,7 @@ def health(view: HealthView | None) -> str:
     return UNKNOWN if view is None or view.score is None else f"{100 * view.score:.0f}"
 
 
-def figure(value: MetricValue) -> str:
+def metric(value: MetricValue) -> str:
     """Format a metric of any type."""
     if value is None:
         return UNKNOWN
@@ -104,9 +104,9 @@ def figure(value: MetricValue) -> str:
     return f"{value:,}" if isinstance(value, int) else value
 
 
-def figures(values: dict[str, MetricValue]) -> str:
+def metrics(values: dict[str, MetricValue]) -> str:
     """Format named metrics on one line, such as `games 1,284 · shards 41`."""
-    return " · ".join(f"{name.replace('_', ' ')} {figure(v)}" for name, v in values.items())
+    return " · ".join(f"{name.replace('_', ' ')} {metric(v)}" for name, v in values.items())
 
 
 def moment(at: float) -> str:

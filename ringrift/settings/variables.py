@@ -32,7 +32,7 @@ SETTINGS = {
 }
 """The section and field of each variable, including the variables of former names."""
 PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", SERVE_TOKEN_VARIABLE, STOCK_NUMBA_VARIABLE)
-INTERNAL = ("RINGRIFT_TEAM",)
+INTERNAL = ("RINGRIFT_PROCESS_GROUP",)
 """Variables that ringrift sets for its own subprocesses."""
 LONG_NAME_LETTERS = 14
 """A misspelling differs by one letter, or by two in a name of at least this length."""

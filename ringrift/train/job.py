@@ -269,7 +269,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
         if group.device.type == "cuda":
             limit_training_memory()
         done = train_model(
-            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=group)
+            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, group=group)
         )
     return Finished(result=done, partial=done is None)
 

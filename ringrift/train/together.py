@@ -37,7 +37,7 @@ def main() -> int:
     torch.set_num_threads(job.threads)
     with torchrun_group() as group:
         try:
-            done = train_model(job, TrainingContext(_emit, stop.is_set, team=group))
+            done = train_model(job, TrainingContext(_emit, stop.is_set, group=group))
         except ValueError as error:
             _emit(Failed(reason=f"training of {job.config} failed: {error}"))
             raise

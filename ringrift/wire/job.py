@@ -338,7 +338,7 @@ class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
     total: int
     unit: str
     rate: float | None
-    figures: dict[str, float] = {}
+    metrics: dict[str, float] = msgspec.field(default_factory=dict[str, float], name="figures")
 
 
 class Heartbeat(msgspec.Struct, frozen=True, tag="heartbeat", tag_field="line"):

@@ -32,7 +32,7 @@ ALL_JOBS = b"all"
 
 MAX_REPORT_BYTES = 256 * 1024
 MAX_JOBS = 256
-MAX_FIGURES = 16
+MAX_METRICS = 16
 MAX_GPUS = 64
 MAX_GPU_JOBS = 8
 MAX_FAULTS = 4
@@ -63,7 +63,7 @@ class JobReport(msgspec.Struct, frozen=True, gc=False, array_like=True):
     unit: str
     rate: float | None
     age_s: float
-    figures: Annotated[dict[str, float], msgspec.Meta(max_length=MAX_FIGURES)]
+    metrics: Annotated[dict[str, float], msgspec.Meta(max_length=MAX_METRICS)]
 
 
 class ClaimGate(View, frozen=True):

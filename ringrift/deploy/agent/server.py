@@ -179,7 +179,7 @@ class Server:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._heard_at = time.monotonic()
+        self._received_at = time.monotonic()
         self._busy = threading.Lock()
         self._operation = ""
 
@@ -207,7 +207,7 @@ class Server:
         partial = bytearray()
         # Any data renews the lease, because a wheel can take minutes to arrive.
         while data := cast(BufferedReader, sys.stdin.buffer).read1():
-            self._heard_at = time.monotonic()
+            self._received_at = time.monotonic()
             partial += data
             if b"\n" in data:
                 *lines, partial = partial.split(b"\n")
@@ -216,7 +216,7 @@ class Server:
         self._requests.put(None)
 
     def _exit_when_silent(self) -> None:
-        while time.monotonic() - self._heard_at < lease.LEASE_S:
+        while time.monotonic() - self._received_at < lease.LEASE_S:
             time.sleep(WATCHDOG_INTERVAL_S)
         while not self._busy.acquire(timeout=WATCHDOG_INTERVAL_S):
             if self._operation in INTERRUPTIBLE:

@@ -41,7 +41,7 @@ class ReceivedReport:
         if job is None:
             return None
         age_s = round(job.age_s + self.age_s, 2)
-        return ProgressView(job.done, job.total, job.unit, job.rate, age_s, job.figures)
+        return ProgressView(job.done, job.total, job.unit, job.rate, age_s, job.metrics)
 
     def list_circuits(self) -> tuple[CircuitView, ...]:
         """Return the circuit breakers that are not closed, with their times brought up to date."""
@@ -81,9 +81,9 @@ def build_job_reports(progress: Mapping[ClaimKey, ProgressView]) -> tuple[JobRep
             unit=r.shorten(job.unit),
             rate=job.rate if job.rate is None or r.is_in_range(job.rate) else None,
             age_s=job.age_s,
-            figures={
+            metrics={
                 name: value
-                for name, value in islice(job.figures.items(), r.MAX_FIGURES)
+                for name, value in islice(job.figures.items(), r.MAX_METRICS)
                 if r.is_in_range(value)
             },
         )

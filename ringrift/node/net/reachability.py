@@ -89,12 +89,12 @@ class ReachabilityMonitor:
             await self._clock.sleep(RETRY_INTERVAL_S)
             await self._refresh_addresses()
             conclusive = self._settings.inbound != "auto" or await self._test_reachability()
-            figures = {
+            metrics = {
                 "status": self._peers.reachability,
                 "dial_back": self._detector.status,
                 "dial_back_failures": self._detector.failures,
             }
-            reporter.report(figures, self._describe())
+            reporter.report(metrics, self._describe())
             if conclusive:
                 members = sum(1 for _ in self._state().members.nodes())
                 for _ in range(IDLE_SLOWDOWN):

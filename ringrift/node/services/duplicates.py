@@ -34,7 +34,7 @@ from ringrift.wire.problems.model import ProblemKind
 
 CHECK_INTERVAL_S = 1.0
 REQUEST_TIMEOUT_S = 2.0
-MAX_PEERS_ASKED = 3
+MAX_PEERS_QUERIED = 3
 RECENT_CONTACT_S = 10.0
 LOCATION_FILE = "location.json"
 
@@ -63,7 +63,7 @@ class Contact(msgspec.Struct, frozen=True):
 
 async def find_witness(peers: Peers, clock: Clock, within_s: float) -> str | None:
     """Return a peer that received gossip from this node ID in the last `within_s` seconds."""
-    for peer, addresses in list(islice(peers.dial_targets().items(), MAX_PEERS_ASKED)):
+    for peer, addresses in list(islice(peers.dial_targets().items(), MAX_PEERS_QUERIED)):
         # Older peers have no such route.
         with clock.move_on_after(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
             body = await send_peer_request(

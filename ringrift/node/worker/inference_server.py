@@ -94,7 +94,7 @@ class InferenceServerLauncher:
 
     def _log_line(self, line: str) -> None:
         write = log.info if line.startswith(INFO_PREFIX) else log.warning
-        write(line.removeprefix(INFO_PREFIX), card=self._gpu)
+        write(line.removeprefix(INFO_PREFIX), gpu=self._gpu)
 
 
 async def serve_alone(

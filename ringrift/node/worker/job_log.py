@@ -123,7 +123,7 @@ class JobLog:
             return
         self._progress_unit, self._progress_at = progress.unit, now
         rate = "" if progress.rate is None else f" at {progress.rate:.4g}/s"
-        metrics = "".join(f" {name}={value:.4g}" for name, value in progress.figures.items())
+        metrics = "".join(f" {name}={value:.4g}" for name, value in progress.metrics.items())
         unit = format_unit(progress.unit)
         self.write(f"progress: {progress.done} of {progress.total} {unit}{rate}{metrics}")
 

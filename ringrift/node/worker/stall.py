@@ -93,7 +93,7 @@ class StallDetector:
 
 
 def _read_counters(progress: Progress) -> tuple[object, ...]:
-    figures = {
-        name: value for name, value in progress.figures.items() if not name.endswith(RATE_SUFFIX)
+    metrics = {
+        name: value for name, value in progress.metrics.items() if not name.endswith(RATE_SUFFIX)
     }
-    return progress.unit, progress.done, progress.total, figures
+    return progress.unit, progress.done, progress.total, metrics

@@ -141,7 +141,7 @@ class Worker:
                 unit=progress.unit,
                 rate=progress.rate,
                 age_s=now - attempt.progress_at,
-                figures=progress.figures,
+                figures=progress.metrics,
             )
             for key, attempt in attempts
             if (progress := attempt.progress) is not None

@@ -84,7 +84,7 @@ class ProgressReporter:
                 for name, count in counters.items()
             }
         self._context.emit(
-            Progress(done=done, total=self._total, unit=self._unit, rate=rate, figures=metrics)
+            Progress(done=done, total=self._total, unit=self._unit, rate=rate, metrics=metrics)
         )
 
 

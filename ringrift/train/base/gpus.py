@@ -8,7 +8,7 @@ from typing import Final
 
 VISIBLE_DEVICES_VARIABLE: Final = "CUDA_VISIBLE_DEVICES"
 """Environment variable that selects the GPUs available to a process."""
-PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
+PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_PROCESS_GROUP"
 """Environment variable holding the rank, world size, micro-batch count and shared directory."""
 OUT_OF_MEMORY_MESSAGE: Final = "GPU out of memory"
 GPU_FULL_PATTERNS: Final = ("out of memory", "_ALLOC_FAILED")
@@ -63,6 +63,6 @@ def build_rank_environment(
     }
 
 
-def format_cuda_unavailable(card: str) -> str:
+def format_cuda_unavailable(gpu: str) -> str:
     """Return the message shown when PyTorch cannot use a GPU."""
-    return f"PyTorch cannot use CUDA on GPU {card}"
+    return f"PyTorch cannot use CUDA on GPU {gpu}"

@@ -103,8 +103,8 @@ class JobMeter:
             raise ValueError("self-play ended too early to be measured; play more games")
         first, started_s = self.readings[WARMUP_BATCHES]
         last, ended_s = self.readings[-1]
-        positions = int(last.figures["evaluations"])
-        position_s = (ended_s - started_s) / (positions - first.figures["evaluations"])
+        positions = int(last.metrics["evaluations"])
+        position_s = (ended_s - started_s) / (positions - first.metrics["evaluations"])
         return PlayedGames(tuple(self.shards), positions, position_s)
 
 

@@ -98,14 +98,14 @@ class Lookahead(nn.Module):
         write_lookahead_features(self.new_scratch(), rows.numpy())
         return rows.to(planes)
 
-    def logits(self, said: Tensor, actions: Tensor | None = None) -> Tensor:
+    def logits(self, outputs: Tensor, actions: Tensor | None = None) -> Tensor:
         """Convert per-cell outputs `[B, cells, outputs]` to policy logits.
 
         The result has one logit for each of `actions` int64[B, K], which defaults to all actions.
         """
         # Each output's gradient sums over many moves, which needs more precision than bfloat16.
-        said = said.to(torch.promote_types(said.dtype, torch.float32))
-        flat = functional.pad(said, (0, 0, 0, 1)).flatten(1)
+        outputs = outputs.to(torch.promote_types(outputs.dtype, torch.float32))
+        flat = functional.pad(outputs, (0, 0, 0, 1)).flatten(1)
         one, other = (
             flat.gather(
                 1, indices.expand(flat.shape[0], -1) if actions is None else indices[actions]

@@ -59,8 +59,8 @@ def wait_for_job(link: socket.socket, jobs: list[int], asked: list[int]) -> int 
     return received.get("s", 1 if jobs else None)
 
 
-def main(template: str) -> int:
-    """Run a job through the fork server socket at `template`, and return its exit status."""
+def main(server_socket: str) -> int:
+    """Run a job through the fork server socket at `server_socket`, and return its exit status."""
     jobs: list[int] = []
     stop_requests: list[int] = []
 
@@ -72,7 +72,7 @@ def main(template: str) -> int:
     code = None
     with socket.socket(socket.AF_UNIX) as connection:
         try:
-            connection.connect(template)
+            connection.connect(server_socket)
             signal.signal(signal.SIGTERM, forward_sigterm)
             liveness_fd, _write_end = os.pipe()
             fds = [0, 1, 2, os.open(".", os.O_RDONLY), liveness_fd]

@@ -173,8 +173,8 @@ class _CompileProgress:
     def report(self) -> None:
         with self._lock:
             done = sum(is_compiled((part,)) for part in self._parts)
-            figures = {"kernels": float(self._kernels)} if self._kernels else {}
-            self._context.emit(Progress(done, len(self._parts), COMPILING, None, figures))
+            metrics = {"kernels": float(self._kernels)} if self._kernels else {}
+            self._context.emit(Progress(done, len(self._parts), COMPILING, None, metrics))
 
     def _watch_cache(self) -> None:
         while not self._finished.wait(PROGRESS_INTERVAL_S):

@@ -179,9 +179,9 @@ class GroupBatchNorm(nn.BatchNorm2d):
         self.running_var.lerp_(variance, momentum)
 
 
-def synchronize_batch_norms(network: nn.Module, team: ProcessGroup) -> None:
+def synchronize_batch_norms(network: nn.Module, group: ProcessGroup) -> None:
     """Convert the network's batch normalization layers to `GroupBatchNorm` in place."""
-    if team.size == 1:
+    if group.size == 1:
         return
     for module in network.modules():
         if type(module) is nn.BatchNorm2d:

@@ -43,7 +43,7 @@ def imitate(
         max_seconds=job.max_seconds and MAX_TIME_FRACTION * job.max_seconds,
     )
     budget = min(MAX_SAMPLES, MAX_REUSE * window.counts[SampleKind.FULL])
-    relabel = partial(relabel_batch, teacher.to(learner.team.device), window.config)
+    relabel = partial(relabel_batch, teacher.to(learner.group.device), window.config)
     run = TrainingLoop(phase, learner, window, budget, context, relabel)
     with closing(run.loader):
         return run.train()

@@ -206,21 +206,21 @@ class Learner:
     def __init__(
         self,
         network: Network,
-        team: ProcessGroup,
+        group: ProcessGroup,
         precision: Precision,
         *,
         fine_tune: bool = False,
         threads: int = 1,
     ) -> None:
-        self.team = team
+        self.group = group
         self.average_half_life: float = AVERAGE_HALF_LIFE_ROWS
-        if team.device.type == "cuda":
+        if group.device.type == "cuda":
             enable_tf32()
         # PyTorch's type stubs lack the `memory_format` overload of `to`.
-        moved = cast(Any, network).to(team.device, memory_format=torch.channels_last)
+        moved = cast(Any, network).to(group.device, memory_format=torch.channels_last)
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
-        synchronize_batch_norms(self.network, team)
+        synchronize_batch_norms(self.network, group)
         norms = [module for module in self.network.modules() if isinstance(module, nn.BatchNorm2d)]
         self._frozen_norms = norms if fine_tune else []
         self._parallel: DistributedDataParallel | None = None
@@ -231,13 +231,13 @@ class Learner:
         self._fused: FusedThreads | None = None
         self._fused_average: FusedTraining | None = None
         self.optimiser: torch.optim.Optimizer | FlatAdamW
-        if precision == "float32" and can_fuse_training(self.network, team.device):
+        if precision == "float32" and can_fuse_training(self.network, group.device):
             averaged, raw = flatten_state(self.average), flatten_state(self.network)
             self.optimiser = FlatAdamW(
                 self._parameters, raw.parameters, _ADAM_EPSILON, _WEIGHT_DECAY
             )
-            all_reduce = team.all_reduce if team.size > 1 else None
-            if team.size == 1 and has_sparse_stem(self.network):
+            all_reduce = group.all_reduce if group.size > 1 else None
+            if group.size == 1 and has_sparse_stem(self.network):
                 self.threads = threads
             self._fused = FusedThreads(self.network, raw, self.threads, all_reduce)
             self._fused_average = FusedTraining(self.average, averaged)
@@ -272,8 +272,8 @@ class Learner:
         if self._fused is not None:
             return self._forward_backward_fused(self._fused, batches, learning)
         counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0)
-        counts = upload(counts, self.team.device)
-        self.team.all_reduce([counts])
+        counts = upload(counts, self.group.device)
+        self.group.all_reduce([counts])
         sums = torch.zeros_like(counts)
         present = torch.zeros_like(counts)
         for batch in batches:
@@ -283,10 +283,10 @@ class Learner:
                 part, present = loss_sums(outputs, batch, selected=True)
                 if learning:  # The ranks' gradients are averaged, but they need to be summed.
                     torch.autograd.backward(
-                        total_loss(part, counts, self.loss_weights) * self.team.size
+                        total_loss(part, counts, self.loss_weights) * self.group.size
                     )
             sums += part.detach()
-        self.team.all_reduce([sums])
+        self.group.all_reduce([sums])
         # Each read from a GPU waits for it, so read everything at once.
         *values, loss = _to_floats(
             torch.cat([sums, counts * present, total_loss(sums, counts, self.loss_weights)[None]])
@@ -305,18 +305,18 @@ class Learner:
         sums = fused.run(batches, factors, self.optimiser.grad if learning else None)
         self._all_reduce(sums)
         if learning:
-            self.team.all_reduce([self.optimiser.grad])
+            self.group.all_reduce([self.optimiser.grad])
         counts *= _list_present_heads(self.network)
         return StepLosses(tuple(sums.tolist()), tuple(counts.tolist()), float(factors @ sums))
 
     def _all_reduce(self, values: NDArray[np.float64]) -> None:
-        if self.team.size > 1:
-            self.team.all_reduce([torch.as_tensor(values)])
+        if self.group.size > 1:
+            self.group.all_reduce([torch.as_tensor(values)])
 
     @contextmanager
     def _select_model(self, learning: bool, *, is_last: bool) -> Generator[nn.Module]:
         """Yield the module for a micro-batch. Ranks combine gradients after a step's last one."""
-        if self.team.size == 1 or not learning:
+        if self.group.size == 1 or not learning:
             yield self.network
             return
         if self._parallel is None:
@@ -409,7 +409,7 @@ class Learner:
 
     def _autocast(self) -> AbstractContextManager[object]:
         if self._precision == "bfloat16":
-            return torch.autocast(self.team.device.type, torch.bfloat16)
+            return torch.autocast(self.group.device.type, torch.bfloat16)
         return nullcontext()
 
 

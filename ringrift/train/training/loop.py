@@ -62,14 +62,14 @@ class TrainingContext:
         stop: Returns True once the job should stop.
         note: Logs a message.
         clock: Returns monotonic time in seconds.
-        team: The process group.
+        group: The process group.
     """
 
     report: Callable[[Progress], None]
     stop: Callable[[], bool]
     note: Callable[[str], None] = lambda message: print(message, file=sys.stderr)
     clock: Callable[[], float] = time.monotonic
-    team: ProcessGroup = field(default_factory=single_process_group)
+    group: ProcessGroup = field(default_factory=single_process_group)
 
 
 class TrainingLoop:
@@ -86,7 +86,7 @@ class TrainingLoop:
     ) -> None:
         self.job, self._learner, self._context = job, learner, context
         self._relabel = relabel
-        self._seed, group = int(job.run_id, 16), context.team
+        self._seed, group = int(job.run_id, 16), context.group
         drawn = window.draw(budget, job.weighting, dict(job.source_elos), seed=self._seed)
         # Drop the last batch if it has fewer samples than there are ranks.
         rest = len(drawn) % job.batch_size
@@ -120,7 +120,7 @@ class TrainingLoop:
 
     def train(self) -> bool:
         """Run the remaining steps, or as many as the time limit allows. Return False if stopped."""
-        clock, group = self._context.clock, self._context.team
+        clock, group = self._context.clock, self._context.group
         started_at = reported = saved = clock()
         limit_s = self.job.max_seconds or math.inf
         self._learner.average_half_life = self._half_life
@@ -164,19 +164,19 @@ class TrainingLoop:
         job, learner = self.job, self._learner
         rows, learning = self._plan.count_samples(step), job.learning_rate > 0
         if learner.network.architecture.dropout:  # A resumed job must draw the same masks.
-            torch.manual_seed(derive_seed(self._seed, step, learner.team.rank) % 2**63)  # pyright: ignore[reportUnknownMemberType]
+            torch.manual_seed(derive_seed(self._seed, step, learner.group.rank) % 2**63)  # pyright: ignore[reportUnknownMemberType]
         while True:
             try:
                 batches = self.loader.load(step, self.micro_batches)
                 step_losses = learner.forward_backward(
-                    [self._relabel(batch.to(learner.team.device)) for batch in batches], learning
+                    [self._relabel(batch.to(learner.group.device)) for batch in batches], learning
                 )
                 break
             except RuntimeError as error:
-                per_rank = rows // learner.team.size
+                per_rank = rows // learner.group.size
                 if not is_out_of_memory(error) or self.micro_batches >= per_rank:
                     raise
-                if learner.team.size > 1:  # cannot retry: the other ranks are in a collective
+                if learner.group.size > 1:  # cannot retry: the other ranks are in a collective
                     raise GpuOutOfMemoryError(per_rank // self.micro_batches) from error
                 self.micro_batches *= 2
                 self._context.note(
@@ -207,7 +207,7 @@ class TrainingLoop:
         return Progress(done, drawn, SAMPLES_UNIT, rate, metrics)
 
     def _save_checkpoint(self) -> None:
-        if self._checkpoint is None or not self._context.team.is_main:
+        if self._checkpoint is None or not self._context.group.is_main:
             return
         monitor = self._monitor
         metadata = CheckpointInfo(
@@ -223,7 +223,7 @@ class TrainingLoop:
 
     def _resume(self) -> int:
         """Restore rank 0's checkpoint on every rank, if there is one, and return the next step."""
-        group = self._context.team
+        group = self._context.group
         saved = group.broadcast(self._find_checkpoint() if group.is_main else None)
         if saved is None:
             return 0

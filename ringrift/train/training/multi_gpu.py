@@ -43,20 +43,20 @@ def is_group_member() -> bool:
 
 
 def train_on_gpus(
-    cards: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str] = COMMAND
+    gpus: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str] = COMMAND
 ) -> Finished | Failed:
-    """Train with one process for each GPU in `cards`, and return once all have exited.
+    """Train with one process for each GPU in `gpus`, and return once all have exited.
 
     The first failure stops all ranks and becomes the job's result. After an out-of-memory error,
     training restarts from the checkpoint with twice as many micro-batches per step.
     """
     micro_batches = 1
     while True:
-        outcome = _run_ranks(cards, job, world, command, micro_batches)
+        outcome = _run_ranks(gpus, job, world, command, micro_batches)
         if isinstance(outcome, Finished) or outcome.code != "gpu_out_of_memory":
             return outcome
         micro_batches *= 2
-        rows = max(1, job.batch_size // len(cards) // micro_batches)
+        rows = max(1, job.batch_size // len(gpus) // micro_batches)
         print(f"GPU out of memory; retrying with micro-batches of {rows} per GPU.", file=sys.stderr)
 
 

@@ -89,7 +89,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
     if budget < 1:
         raise TrainingError(f"There are no new samples to train on (new_rows is {job.new_rows}).")
     config = Config.parse(job.config)
-    learner, teacher = _create_learner(job, config, around.team)
+    learner, teacher = _create_learner(job, config, around.group)
     before = {name: tensor.clone() for name, tensor in learner.average.state_dict().items()}
     window = _load_window(job, config, around)
     if window is None:
@@ -99,13 +99,13 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         teacher = None if run.has_checkpoint else teacher
         if teacher is not None and not imitate(job, learner, teacher, window, around):
             return None
-        if not run.train() or not around.team.is_main:
+        if not run.train() or not around.group.is_main:
             return None
     _check_divergence(learner, config)
     validation, rows = window.gather(
         np.array(window.validation_samples[-_MAX_VALIDATION_SAMPLES:], np.int64)
     )
-    batch_size = max(1, job.batch_size // around.team.size // run.micro_batches)
+    batch_size = max(1, job.batch_size // around.group.size // run.micro_batches)
     *holdout, entropy = _validate(learner, BatchBuilder(validation), rows, batch_size)
     candidate, state = _publish(job, learner, _format_search_budget(window.summarize_searches()))
     return TrainingDone(
@@ -141,7 +141,7 @@ def _validate(
     total = np.zeros((2, len(TERMS) + 1))
     for start in range(0, len(rows), batch_size):
         part = batches.build(rows[start : start + batch_size], root_share=0.0)
-        total[:, :-1] += learner.validate(part.to(learner.team.device))
+        total[:, :-1] += learner.validate(part.to(learner.group.device))
         total[:, -1] += sum_target_entropy(part), len(part.policy.rows)
     return tuple(losses / count if count else None for losses, count in total.T.tolist())
 
@@ -194,7 +194,7 @@ def _choose_precision(job: TrainingJob, network: Network, device: torch.device) 
 
 def _load_window(job: TrainingJob, config: Config, context: TrainingContext) -> MappedWindow | None:
     """Open the window on every rank. Return None if any rank was stopped."""
-    directory, group = Path(job.export_dir or job.out_dir), context.team
+    directory, group = Path(job.export_dir or job.out_dir), context.group
 
     def report(unit: str, done: int, total: int) -> None:
         if group.is_main:

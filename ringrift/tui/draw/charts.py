@@ -153,15 +153,15 @@ class ValueAxis:
         }
 
 
-def _list_scales(least_per_row: float, rows: int) -> list[tuple[float, int]]:
+def _list_scales(min_per_row: float, rows: int) -> list[tuple[float, int]]:
     """Return the (step, spacing) pairs that give a row at least this much, finest first."""
-    magnitude = 10.0 ** floor(log10(least_per_row))
+    magnitude = 10.0 ** floor(log10(min_per_row))
     spacings = range(1 if rows < 5 else 2, max(1, min(MAX_TICK_SPACING, rows // 2)) + 1)
     scales = [
         (magnitude * factor, spacing)
         for factor in (1, 2, 5, 10, 20, 50, 100)
         for spacing in spacings
-        if magnitude * factor / spacing >= least_per_row * (1 - 1e-9)
+        if magnitude * factor / spacing >= min_per_row * (1 - 1e-9)
     ]
     return sorted(scales, key=lambda scale: (round(scale[0] / scale[1] / magnitude, 9), scale[1]))
 

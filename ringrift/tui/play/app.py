@@ -223,7 +223,7 @@ def _load_kernels() -> None:
 
 
 def run_full_screen(
-    session: Session, colour: bool, open_builtin: OpenBuiltin = refuse_builtin
+    session: Session, color: bool, open_builtin: OpenBuiltin = refuse_builtin
 ) -> int:
     """Run a session in full-screen mode until the user quits, and return the exit code.
 
@@ -238,7 +238,7 @@ def run_full_screen(
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     controller = Controller(session, open_builtin)
     controller.message = session.speed_warning
-    app = PlayApp(controller, color=colour)
+    app = PlayApp(controller, color=color)
     app.run()
     session = controller.session
     if session.left:

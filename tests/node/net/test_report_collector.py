@@ -134,9 +134,9 @@ def test_report_text_is_made_printable_and_new_fields_are_ignored() -> None:
 
 
 def test_report_of_busiest_node_is_valid() -> None:
-    figures = {"diverged": math.nan} | {f"figure_{number}_per_s": 0.1 for number in range(50)}
-    job = ProgressView(1, 2, "games", math.inf, 0.0, figures)
+    metrics = {"diverged": math.nan} | {f"figure_{number}_per_s": 0.1 for number in range(50)}
+    job = ProgressView(1, 2, "games", math.inf, 0.0, metrics)
     jobs = build_job_reports({(item, 2**40): job for item in range(1024)})
     report = r.decode_report(r.encode_report(r.NodeReport(1, 1, jobs=jobs)), r.NodeReport)
     assert len(report.jobs) == r.MAX_JOBS
-    assert report.jobs[0].rate is None and "diverged" not in report.jobs[0].figures
+    assert report.jobs[0].rate is None and "diverged" not in report.jobs[0].metrics

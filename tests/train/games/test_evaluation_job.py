@@ -99,8 +99,8 @@ def test_stopped_list_of_games_has_no_result():
 
 
 def evaluations_per_decision(simulations: int) -> float:
-    figures = run(simulations=simulations)[1][-1].figures
-    return figures["evaluations_per_s"] / figures["decisions_per_s"]
+    metrics = run(simulations=simulations)[1][-1].metrics
+    return metrics["evaluations_per_s"] / metrics["decisions_per_s"]
 
 
 @pytest.mark.extended
@@ -159,7 +159,7 @@ def test_stopped_match_and_its_remainder_equal_the_uninterrupted_match():
 @pytest.mark.extended
 def test_large_board_match_reports_decisions_before_any_game_ends():
     _, lines = run(stop_after=3, config="square19_2p", simulations=0)
-    assert [(line.done, line.figures["decisions"]) for line in lines] == [(0, 8), (0, 16), (0, 24)]
+    assert [(line.done, line.metrics["decisions"]) for line in lines] == [(0, 8), (0, 16), (0, 24)]
 
 
 @pytest.mark.extended
@@ -168,8 +168,8 @@ def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
     finished, lines = run(config="hex8_3p", simulations=0, reverse=reverse)
     assert isinstance(finished.result, EvaluationDone)
     lone_share = sum(finished.result.blocks) / 60
-    assert "score" not in lines[0].figures
-    assert lines[-1].figures["score"] == pytest.approx(1 - lone_share if reverse else lone_share)
+    assert "score" not in lines[0].metrics
+    assert lines[-1].metrics["score"] == pytest.approx(1 - lone_share if reverse else lone_share)
 
 
 @pytest.mark.parametrize(

@@ -84,7 +84,7 @@ def test_progress_reports_games_and_rates(tmp_path: Path):
     assert progress
     assert all(0 <= p.done <= p.total == 1 and p.unit == "games" for p in progress)
     assert progress[0].rate is None
-    assert progress[-1].figures["evaluations_per_s"] > 0
+    assert progress[-1].metrics["evaluations_per_s"] > 0
 
 
 @pytest.mark.extended
@@ -340,7 +340,7 @@ def test_progress_counts_decisions_before_the_first_game_ends(tmp_path: Path):
     _, lines = run_selfplay_job(make_job(tmp_path), steps=40)
     reports = [line for line in lines if isinstance(line, Progress)]
     assert reports[-1].done == 0
-    assert reports[-1].figures["decisions"] > reports[0].figures["decisions"]
+    assert reports[-1].metrics["decisions"] > reports[0].metrics["decisions"]
 
 
 @pytest.mark.extended

@@ -43,7 +43,7 @@ from tests.support.train.search import HashEvaluator, random_game_decisions
 from tests.support.train.selfplay import comparable_fields, make_job, read_games, run_selfplay_job
 
 HEX8 = tables_for(Config.parse("hex8_2p"))
-QUICK = BatchingPolicy(most_rows=64, patience_s=0.001)
+QUICK = BatchingPolicy(max_rows=64, max_wait_s=0.001)
 
 
 class FakeEvaluator:

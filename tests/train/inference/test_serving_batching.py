@@ -11,7 +11,7 @@ from ringrift.train.inference.serving.batching import (
     next_batch,
 )
 
-POLICY = BatchingPolicy(most_rows=100, patience_s=1.0)
+POLICY = BatchingPolicy(max_rows=100, max_wait_s=1.0)
 
 
 def pending(*requests: tuple[str, int, float]) -> list[PendingRequest]:
@@ -51,7 +51,7 @@ def test_requests_run_oldest_first_in_single_model_batches(requests: list[tuple[
         batch = next_batch(left, {"a": 5, "b": 5, "c": 5}, 100.0, POLICY).batch
         taken = [left[i] for i in batch]
         assert left[0] in taken and len({each.network for each in taken}) == 1
-        assert len(taken) == 1 or sum(each.rows for each in taken) <= POLICY.most_rows
+        assert len(taken) == 1 or sum(each.rows for each in taken) <= POLICY.max_rows
         left = [each for i, each in enumerate(left) if i not in batch]
 
 

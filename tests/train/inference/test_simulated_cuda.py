@@ -204,7 +204,7 @@ def test_training_step_makes_at_most_three_host_syncs(make_shard, tmp_path, rank
             return False
 
         # A group of one process that reports two ranks runs the multi-GPU code.
-        train(job, count_syncs, team=replace(group, size=ranks))
+        train(job, count_syncs, group=replace(group, size=ranks))
     last_step = counts[-1] - counts[-2]
     assert 0 < last_step.total() <= 3, last_step
     assert (device.collectives.total() > 1) == (ranks > 1)

@@ -121,7 +121,7 @@ def test_progress_advances_while_a_group_is_being_compiled(
     def emit(line: JobLine) -> None:
         assert isinstance(line, Progress)
         lines.append(line)
-        if line.figures:
+        if line.metrics:
             advanced.set()
 
     def compile_elsewhere(seconds: float) -> None:
@@ -132,7 +132,7 @@ def test_progress_advances_while_a_group_is_being_compiled(
         fcntl.flock(held, fcntl.LOCK_EX)
         context = JobContext(lambda: 0.0, emit, advanced.is_set)
         precompile.compile_kernels(context, compile_elsewhere, ("lists",))
-    assert [(line.done, line.figures) for line in lines[:2]] == [(0, {}), (0, {"kernels": 1})]
+    assert [(line.done, line.metrics) for line in lines[:2]] == [(0, {}), (0, {"kernels": 1})]
 
 
 @pytest.mark.extended

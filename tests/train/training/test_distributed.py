@@ -102,7 +102,7 @@ def test_two_rank_training_matches_single_process_after_twenty_steps(
     monkeypatch.setattr(trainer, "load_weights", double_precision.load_double)
     monkeypatch.setattr(trainer, "check_model", double_precision.skip_model_check)
     single = ProcessGroup(0, 1, torch.device("cpu"))
-    context = trainer.TrainingContext(lambda _: None, lambda: False, team=single)
+    context = trainer.TrainingContext(lambda _: None, lambda: False, group=single)
     one = trainer.train_model(msgspec.structs.replace(job, out_dir=str(tmp_path / "1")), context)
     assert one is not None
     assert one.steps == two.steps == 20

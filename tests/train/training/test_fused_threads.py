@@ -98,6 +98,6 @@ def test_job_divides_each_step_among_its_threads_and_is_reproducible(shard, tmp_
         preset="scout",
         threads=8,
     )
-    context = TrainingContext(lambda progress: None, lambda: False, team=CPU)
+    context = TrainingContext(lambda progress: None, lambda: False, group=CPU)
     assert train_model(job, context).sha256 == train_model(job, context).sha256
     assert sizes == {(128, 128, 128)}

@@ -51,7 +51,7 @@ LIMITS = ProcessLimits(silence_s=TIMEOUT_S, run_s=TIMEOUT_S, grace_s=TIMEOUT_S)
 
 FAKE_RANK = """
 import json, os, signal, sys, time
-rank, size, parts, folder = os.environ["RINGRIFT_TEAM"].split(" ", 3)
+rank, size, parts, folder = os.environ["RINGRIFT_PROCESS_GROUP"].split(" ", 3)
 gpu, spec = os.environ["CUDA_VISIBLE_DEVICES"], json.loads(sys.stdin.readline())
 def emit(**line): print(json.dumps(line), flush=True)
 def finish(**fields): emit(line="finished", result=None, partial=True, **fields)
@@ -201,7 +201,7 @@ def test_local_ranks_share_the_sample_cache(
 
     def window(rank: int):
         group = ProcessGroup(rank, 2, device, tmp_path)
-        context = trainer.TrainingContext(lambda _: None, lambda: False, team=group)
+        context = trainer.TrainingContext(lambda _: None, lambda: False, group=group)
         return trainer._load_window(spec, HEX8, context)
 
     first = window(0)
@@ -231,7 +231,7 @@ def test_rank_reports_out_of_memory(
 
     monkeypatch.setattr(Learner, "forward_backward", raise_out_of_memory)
     group = ProcessGroup(0, 2, torch.device("cpu"), tmp_path, parts)
-    context = trainer.TrainingContext(lambda _: None, lambda: False, team=group)
+    context = trainer.TrainingContext(lambda _: None, lambda: False, group=group)
     # A micro-batch of one sample cannot be split further.
     error, message = (
         (GpuError, OUT_OF_MEMORY_MESSAGE) if parts < 16 else (torch.OutOfMemoryError, "CUDA")

@@ -139,8 +139,8 @@ def test_losses_decrease_across_jobs(job: MakeJob):
     assert second.holdout_target_entropy == pytest.approx(first.holdout_target_entropy)
     assert reports[0].unit == EXPORT_UNIT, "nodes identify the training stage by this unit"
     assert reports[-1].done == reports[-1].total == first.rows_drawn
-    assert reports[-1].figures["value_loss"] > 0
-    assert reports[-1].figures["reuse"] == first.reuse == 4
+    assert reports[-1].metrics["value_loss"] > 0
+    assert reports[-1].metrics["reuse"] == first.reuse == 4
 
 
 @pytest.mark.extended

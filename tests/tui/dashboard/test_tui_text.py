@@ -34,7 +34,7 @@ def test_unknown_value_is_not_shown_as_zero() -> None:
         text.elo(unknown),
         text.player(None),
         text.score(None),
-        text.figure(None),
+        text.metric(None),
     ]
     assert set(shown) == {"–"}
 

@@ -69,7 +69,7 @@ class BackupService:
         self._wakeup = Wakeup()
         self._request: BackupRequest | None = None
         self._progress: Progress | None = None
-        self._figures: dict[str, MetricValue] = {}
+        self._metrics: dict[str, MetricValue] = {}
         self._damaged_at: float | None = None
         self._is_offsite = False
 
@@ -120,7 +120,7 @@ class BackupService:
             problem = kinds.BACKUP_FAILED.build(reason) if view.state == previous != "ok" else None
             if view.state == "destination_lost":
                 problem = kinds.BACKUP_DESTINATION_LOST.build(reason)
-            reporter.report(self._figures, reason, healthy=view.state == "ok", problem=problem)
+            reporter.report(self._metrics, reason, healthy=view.state == "ok", problem=problem)
             if view.state == "ok":
                 self._circuits.record_success(BACKUP_CIRCUIT, self._clock.now())
                 await self._wakeup.wait(self._interval_s)
@@ -171,7 +171,7 @@ class BackupService:
         assert receipt.snapshot is not None
         self._is_offsite = await self._writer.blocking(lambda: is_offsite(receipt.location))
         self._record_success(receipt)
-        self._figures |= {"files": progress.stored, "index": receipt.snapshot.entry}
+        self._metrics |= {"files": progress.stored, "index": receipt.snapshot.entry}
         stored = (
             f"Snapshot {receipt.snapshot} and {progress.stored} of {progress.needed} files "
             "are backed up"
@@ -210,7 +210,7 @@ class BackupService:
             warnings=tuple(warnings),
             served=served,
         )
-        self._figures |= {"sent": view.uploaded, "verified": view.verified, "damaged": damaged}
+        self._metrics |= {"sent": view.uploaded, "verified": view.verified, "damaged": damaged}
 
 
 def build_status_route(service: BackupService | None) -> ApiRoute:

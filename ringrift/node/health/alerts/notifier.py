@@ -81,7 +81,7 @@ class Candidacy(msgspec.Struct, frozen=True, kw_only=True):
 class _Peer:
     since_ms: int
     ready: bool
-    heard_at: float
+    received_at: float
 
 
 class AlertNotifier:
@@ -195,7 +195,9 @@ class AlertNotifier:
         self._warm_at = min(self._warm_at, self._ready_since + WARM_UP_S)
 
         self._peers = {
-            node: peer for node, peer in self._peers.items() if now - peer.heard_at < PEER_TIMEOUT_S
+            node: peer
+            for node, peer in self._peers.items()
+            if now - peer.received_at < PEER_TIMEOUT_S
         }
         ranks = [(not peer.ready, peer.since_ms, node) for node, peer in self._peers.items()]
         if self._is_candidate:

@@ -11,9 +11,9 @@ INFO_PREFIX = "INFO: "
 """Starts the lines of the server's standard error that are not warnings."""
 
 
-def socket_name(card: str) -> str:
+def socket_name(gpu: str) -> str:
     """Return the socket file name of a GPU's inference server.
 
     The GPU name is hashed because MIG names can have 50 characters and socket paths only 107.
     """
-    return f"gpu-{zlib.crc32(card.encode()):08x}.sock"
+    return f"gpu-{zlib.crc32(gpu.encode()):08x}.sock"

@@ -27,10 +27,10 @@ class PendingRequest:
 
 @dataclass(frozen=True, slots=True)
 class BatchingPolicy:
-    """Maximum batch size (`most_rows`) and maximum queueing delay (`patience_s`)."""
+    """Maximum batch size (`max_rows`) and maximum queueing delay (`max_wait_s`)."""
 
-    most_rows: int = 2048
-    patience_s: float = 0.002
+    max_rows: int = 2048
+    max_wait_s: float = 0.002
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ def next_batch(
     for network in dict.fromkeys(waiting[i].network for i in order):
         indices = [i for i in order if waiting[i].network == network]
         row_s = (seconds_per_row or {}).get(network, 0.0)
-        max_rows = min(rule.most_rows, SHORT_BATCH_S / row_s if row_s > 0 else math.inf)
+        max_rows = min(rule.max_rows, SHORT_BATCH_S / row_s if row_s > 0 else math.inf)
         batch, rows = [indices[0]], waiting[indices[0]].rows
         for i in indices[1:]:
             if rows + waiting[i].rows > max_rows:
@@ -72,7 +72,7 @@ def next_batch(
             batch.append(i)
             rows += waiting[i].rows
         full = len(batch) < len(indices) or rows >= max_rows
-        remaining_s = waiting[indices[0]].rank + rule.patience_s - now
+        remaining_s = waiting[indices[0]].rank + rule.max_wait_s - now
         if full or remaining_s <= 0 or not searching.get(network, 0):
             return BatchPlan(tuple(batch))
         wait_s = remaining_s if wait_s is None else min(wait_s, remaining_s)

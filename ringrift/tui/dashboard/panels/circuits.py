@@ -112,7 +112,7 @@ def _format_loop_state(loop: LoopView) -> Span:
 
 def _describe_loop(loop: LoopView) -> str:
     has_reason = loop.reason and loop.reason != loop.state
-    return loop.reason if has_reason else text.figures(loop.figures)
+    return loop.reason if has_reason else text.metrics(loop.figures)
 
 
 def build_loop_table(

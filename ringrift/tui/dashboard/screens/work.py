@@ -66,15 +66,15 @@ def _draw_summary(frame: Frame) -> list[Line]:
         values = window.select(lambda view, name=name: view.work.get(name))
         known = [value for value in values if value is not None]
         if unit:
-            figure = text.count(round(sum(known) / len(known))) if known else text.UNKNOWN
+            total = text.count(round(sum(known) / len(known))) if known else text.UNKNOWN
         else:
-            figure = text.count(
+            total = text.count(
                 data.status.work_counts.get("claimed" if name == "running" else name)
             )
         is_fault = name == "failed" and any(known)
         ramp = (theme.RULE, *[theme.RED] * 40) if name == "failed" else theme.LOAD_RAMP
         chart = draw_sparkline(values, right - 24, ramp=ramp)
-        rows.append([dim(name), chart, join((bad if is_fault else strong)(figure), dim(unit))])
+        rows.append([dim(name), chart, join((bad if is_fault else strong)(total), dim(unit))])
     return beside(
         (panel("PENDING WORK BY REASON", reasons, left, height=SUMMARY_LINES), left),
         (panel(window.label("HISTORY,"), align(rows), right), right),
