@@ -105,8 +105,8 @@ def format_number(value: float) -> str:
 def random_planes(network: Network, batch: int) -> torch.Tensor:
     a = network.architecture
     shape = (a.planes, a.height, a.width)
-    if network.outlook is not None:
-        shape = (packed_size(tables_for(network.outlook.config)),)
+    if network.lookahead is not None:
+        shape = (packed_size(tables_for(network.lookahead.config)),)
     planes = np.random.default_rng(0).random((batch, *shape)) < 0.2
     return torch.as_tensor(planes.astype(np.float32))
 

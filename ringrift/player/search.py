@@ -53,8 +53,8 @@ class WinEvaluator:
 
     def __init__(self, network: Network, tables: Tables) -> None:
         self._network = fold_batch_norm(network)
-        if self._network.outlook is not None:
-            self._network.outlook.rules = tables
+        if self._network.lookahead is not None:
+            self._network.lookahead.rules = tables
         self._device = network.policy.weight.device
         is_fused = self._device.type == "cpu" and can_fuse(network.architecture)
         self._fused = fuse_in_best_precision(self._network) if is_fused else None

@@ -237,7 +237,7 @@ def _train_with_fallback(
     return retried
 
 
-def run_job(spec: JobSpec, world: JobContext) -> Finished:
+def run_job(spec: JobSpec, context: JobContext) -> Finished:
     """Run a job in this process. Raise ValueError if its inputs are invalid."""
     import torch
 
@@ -250,7 +250,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     torch.set_num_threads(spec.threads)
     enable_tf32()
     if isinstance(spec, SelfplayJob):
-        return _run_selfplay(spec, world)
+        return _run_selfplay(spec, context)
     if isinstance(spec, EvaluationJob):
         # During an upgrade, a panel's audits compare these games with those of a float32 release.
         is_shared = spec.games and not spec.seed.startswith(SERVED_SEED_PREFIX)
@@ -260,7 +260,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
             spec.config, urgent=True, precision=precision
         ) as make_evaluator:
             return run_evaluation(
-                spec, world, lambda weights, games: make_evaluator(weights, 0, games)
+                spec, context, lambda weights, games: make_evaluator(weights, 0, games)
             )
     if isinstance(spec, TransferJob):
         return Finished(result=run_transfer(spec))
@@ -269,7 +269,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
         if group.device.type == "cuda":
             limit_training_memory()
         done = train_model(
-            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, group=group)
+            spec, TrainingContext(context.emit, context.stopping, clock=context.clock, group=group)
         )
     return Finished(result=done, partial=done is None)
 

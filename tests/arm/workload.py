@@ -103,7 +103,7 @@ def _run_training_step() -> Results:
     _, network = load_weights(get_model_path(CONFIG.name), CONFIG)
     learner = Learner(network, single_process_group(), "float32")
     yield "losses", np.array(learner.forward_backward([batch], learning=True).sums)
-    yield "gradients", learner.optimiser.grad.numpy().copy()
+    yield "gradients", learner.optimizer.grad.numpy().copy()
     assert learner.step(1e-3, BATCH_SIZE)
     yield "losses after a step", np.array(learner.forward_backward([batch], learning=True).sums)
 

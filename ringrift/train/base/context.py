@@ -51,11 +51,11 @@ class ProgressReporter:
     Rates are measured from the first report, which excludes the time spent compiling kernels.
     """
 
-    def __init__(self, world: JobContext, *, unit: str, total: int) -> None:
-        self._context = world
+    def __init__(self, context: JobContext, *, unit: str, total: int) -> None:
+        self._context = context
         self._unit = unit
         self._total = total
-        self._reported_at = world.clock()
+        self._reported_at = context.clock()
         self._started_at: float | None = None
         self._initial_counters: dict[str, int] = {}
         self._first_done = 0

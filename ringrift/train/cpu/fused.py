@@ -110,13 +110,15 @@ class FusedNetwork:
         self._policy = pin(convert_policy_head(folded, layers.stem.bias.size))
         self.actions = len(self._policy.terms)
         self._seat_outputs = a.players * (1 + a.players) if a.players > 2 else a.players
-        self._outlook = folded.outlook
-        self._lookahead = None if folded.outlook is None else pin(folded.outlook.new_scratch())
+        self._lookahead = folded.lookahead
+        self._lookahead_scratch = (
+            None if folded.lookahead is None else pin(folded.lookahead.new_scratch())
+        )
         self._sparse_stem = None
-        if self._lookahead is not None and a.stem == 1:
+        if self._lookahead_scratch is not None and a.stem == 1:
             weight = extract_weights(folded.trunk.stem)[0][0, 0]
             self._sparse_stem = pin(
-                build_sparse_stem(self._lookahead.tables, weight, layers.stem.bias[0])
+                build_sparse_stem(self._lookahead_scratch.tables, weight, layers.stem.bias[0])
             )
         self._lock = Lock()
         self._workspace = pin(self._allocate_workspace())
@@ -128,9 +130,9 @@ class FusedNetwork:
 
         The result shares only the weights with this object, so another thread may use it.
         """
-        if self._outlook is None or self._sparse_stem is None:
+        if self._lookahead is None or self._sparse_stem is None:
             return None
-        lookahead, layers = self._outlook.new_scratch(), self._layers
+        lookahead, layers = self._lookahead.new_scratch(), self._layers
         t = lookahead.tables
         positions = min(positions, len(self._workspace.inner))
         compiled = CompiledPass(
@@ -203,15 +205,15 @@ class FusedNetwork:
     def _apply_stem(self, planes: Floats, x: Floats) -> Floats | None:
         """Write the stem's activations to `x`. Return the global features of a sparse stem."""
         stem, flat = self._layers.stem, planes.reshape(*planes.shape[:2], -1)
-        if self._lookahead is not None and self._sparse_stem is not None:
-            by_cell, overall = compute_features(self._lookahead, planes)
+        if self._lookahead_scratch is not None and self._sparse_stem is not None:
+            by_cell, overall = compute_features(self._lookahead_scratch, planes)
             apply_sparse_stem(self._sparse_stem, self._tile, flat, by_cell, overall, x, RELU)
             return overall
         rows = aligned_empty(*x.shape[:2], stem.weight.shape[3])
         rows[:, -1] = 0
         gather_cell_features(flat, self._grid_indices, rows)
-        if self._lookahead is not None:
-            write_lookahead_features(self._lookahead, rows)
+        if self._lookahead_scratch is not None:
+            write_lookahead_features(self._lookahead_scratch, rows)
         apply_dense_stem(self._layers, self._tile, self._workspace, rows, x)
         return None
 

@@ -135,16 +135,18 @@ class _SparseStem:
     """Lookahead features and a 1 x 1 filter. See `sparse_stem`."""
 
     def __init__(self, network: Network, padded: PaddedNetwork) -> None:
-        assert network.outlook is not None
+        assert network.lookahead is not None
         self._padded = padded
-        self._look = pin(network.outlook.new_scratch())
+        self._lookahead_scratch = pin(network.lookahead.new_scratch())
         weight = padded.weights.stem.mirrored[0]
-        stem = build_sparse_stem(self._look.tables, weight, aligned_zeros(padded.width))
+        stem = build_sparse_stem(
+            self._lookahead_scratch.tables, weight, aligned_zeros(padded.width)
+        )
         self._stem = pin(stem._replace(weight=weight))
 
     def forward(self, planes: Tensor, a: Activations) -> None:
         inputs = np.ascontiguousarray(planes.numpy())
-        by_cell, overall = compute_features(self._look, inputs)
+        by_cell, overall = compute_features(self._lookahead_scratch, inputs)
         self._inputs = inputs.reshape(*inputs.shape[:2], -1), by_cell, overall
         # Without a fixed width, this is the kernel that inference has already compiled.
         apply_sparse_stem(self._stem, self._padded.tile[:3], *self._inputs, a.raw[0], -np.inf)

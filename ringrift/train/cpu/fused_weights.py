@@ -107,13 +107,13 @@ def list_policy_terms(network: Network) -> NDArray[np.int32]:
     Pairs whose cell is `network.cells` are off the board.
     """
     a, outputs, cells = network.architecture, network.policy.out_features, network.cells
-    if network.outlook is None:
+    if network.lookahead is None:
         terms = np.full((outputs, a.height * a.width), cells * outputs)
         on_board = np.arange(cells) * outputs + np.arange(outputs)[:, None]
         terms[:, network.board.grid_indices.numpy()] = on_board
         terms = np.stack([terms.ravel(), np.full(terms.size, cells * outputs)])
     else:
-        terms = network.outlook.terms.numpy()
+        terms = network.lookahead.terms.numpy()
     return np.ascontiguousarray(np.stack(np.divmod(terms.T, outputs), axis=2), np.int32)
 
 

@@ -60,7 +60,7 @@ EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
 
 
 def run_evaluation(
-    job: EvaluationJob, world: JobContext, networks: EvaluatorLoader | None = None
+    job: EvaluationJob, context: JobContext, networks: EvaluatorLoader | None = None
 ) -> Finished:
     """Run an evaluation job.
 
@@ -72,13 +72,13 @@ def run_evaluation(
     Raises:
         ValueError: A model or baseline is invalid, or too few openings were found.
     """
-    started = world.clock()
+    started = context.clock()
 
     def load_locally(weights: Weights, _slots: int) -> SearchEvaluator:
         return _load_local_evaluator(job, weights, "auto")
 
     with ExitStack() as stack:
-        arena = _Arena(job, world, networks or load_locally, stack)
+        arena = _Arena(job, context, networks or load_locally, stack)
         if job.games:
             listed = arena.play_listed_games()
             return Finished(result=listed, partial=listed is None)
@@ -93,7 +93,7 @@ def run_evaluation(
         rotations=match.rotations,
         distinct_openings=match.distinct_openings,
         distinct_games=match.distinct_games,
-        seconds=world.clock() - started,
+        seconds=context.clock() - started,
         reverse=job.reverse,
         first_opening=job.first_opening,
         openings=tuple(f"{key:016x}" for key in match.openings),

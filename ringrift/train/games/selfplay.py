@@ -97,7 +97,7 @@ class ShardTimer:
 def run_selfplay(
     job: SelfplayJob,
     evaluator: SearchEvaluator,
-    world: JobContext,
+    context: JobContext,
     load: Callable[[Weights], SearchEvaluator] | None = None,
 ) -> Finished:
     """Play the job's games, emitting a `ShardWritten` message for each shard.
@@ -120,7 +120,7 @@ def run_selfplay(
         warm_start = WarmStartGames(
             tables, job.teacher, _exploration_settings(job), run_id=seed, games=games
         )
-        return _play_and_write(job, warm_start, world, meter, lambda: 0)
+        return _play_and_write(job, warm_start, context, meter, lambda: 0)
     batch = GameBatch(
         tables,
         evaluator,
@@ -150,7 +150,7 @@ def run_selfplay(
         meter.replace_evaluator(loaded)
 
     switch = switch_model if job.reloadable and load is not None else None
-    return _play_and_write(job, batch, world, meter, lambda: _save_unfinished(job, batch), switch)
+    return _play_and_write(job, batch, context, meter, lambda: _save_unfinished(job, batch), switch)
 
 
 class _GameSource(Protocol):

@@ -103,9 +103,9 @@ def _build_check_inputs(network: Network, device: torch.device) -> Tensor:
     # On a GPU, small batches take the same time at any precision.
     count = _CHECK_BATCH_CUDA if device.type == "cuda" else _CHECK_BATCH
     planes = build_check_planes(network.architecture, count)
-    if network.outlook is None:
+    if network.lookahead is None:
         return planes
-    return torch.as_tensor(pack_inputs(network.outlook.new_scratch(), planes.numpy()))
+    return torch.as_tensor(pack_inputs(network.lookahead.new_scratch(), planes.numpy()))
 
 
 def _measure_error(exact: Forward, rounded: Forward, planes: Tensor) -> float:

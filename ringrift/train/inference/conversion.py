@@ -61,10 +61,10 @@ def transfer_network(network: Network, source: Config, target: Config) -> Networ
 
 def upgrade_lookahead(network: Network, version: LookaheadVersion) -> Network:
     """Return a network with the same weights whose lookahead features have at least `version`."""
-    if network.outlook is None or network.architecture.lookahead_version >= version:
+    if network.lookahead is None or network.architecture.lookahead_version >= version:
         return network
     architecture = replace(network.architecture, lookahead_version=version)
-    upgraded = create_blank_network(network.outlook.config, architecture)
+    upgraded = create_blank_network(network.lookahead.config, architecture)
     upgraded.load_state_dict(network.state_dict())
     return upgraded
 

@@ -27,7 +27,7 @@ class TorchBackend:
     ) -> None:
         self.dtype = dtype
         self.device = device
-        self._lookahead = network.outlook
+        self._lookahead = network.lookahead
         # A bound method would form a reference cycle that keeps an evicted model on the GPU.
         forward = partial(_compute_outputs, network.to(device))
         self._forward = GraphedForward(forward) if graphs and device.type == "cuda" else forward

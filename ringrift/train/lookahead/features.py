@@ -107,15 +107,15 @@ def new_lookahead_scratch(
 
 def new_unpruned_scratch(config: Config, rules: Tables) -> LookaheadScratch:
     """Allocate buffers for a search that finds the most wins, but is too slow for a network."""
-    look = new_lookahead_scratch(config, rules, version=2)
-    return look._replace(turn=look.turn._replace(pruning=turns.NO_PRUNING))
+    scratch = new_lookahead_scratch(config, rules, version=2)
+    return scratch._replace(turn=scratch.turn._replace(pruning=turns.NO_PRUNING))
 
 
-def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Floats]:
+def compute_features(scratch: LookaheadScratch, planes: Floats) -> tuple[Floats, Floats]:
     """Compute the lookahead features of a batch.
 
     Args:
-        look: Buffers for the positions' game configuration.
+        scratch: Buffers for the positions' game configuration.
         planes: Encoded positions, float32[B, planes, height, width].
 
     Returns:
@@ -124,7 +124,7 @@ def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Fl
     Raises:
         ValueError: The planes have the wrong shape for the game configuration.
     """
-    t, batch = look.tables, len(planes)
+    t, batch = scratch.tables, len(planes)
     if planes.shape[1:] != (t.planes, t.height, t.width):  # the kernel would read out of bounds
         raise ValueError(
             f"Input planes have the wrong shape {planes.shape[1:]}: expected "
@@ -133,81 +133,81 @@ def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Fl
     flat = np.ascontiguousarray(planes, np.float32).reshape(batch, t.planes, t.height * t.width)
     by_cell = np.empty((batch, t.cells, CELL_FEATURES), np.float32)
     overall = np.empty((batch, lookahead_size(t.players) - CELL_FEATURES), np.float32)
-    write_features(look, flat, by_cell, overall)
+    write_features(scratch, flat, by_cell, overall)
     return by_cell, overall
 
 
-def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
+def write_lookahead_features(scratch: LookaheadScratch, rows: Floats) -> None:
     """Fill the trailing lookahead channels of `rows` [B, cells, planes + features] in place."""
-    t = look.tables
+    t = scratch.tables
     planes = np.zeros((len(rows), t.planes, t.height * t.width), np.float32)
     planes[:, :, t.grid] = rows[:, : t.cells, : t.planes].swapaxes(1, 2)
-    by_cell, overall = compute_features(look, planes.reshape(-1, t.planes, t.height, t.width))
+    by_cell, overall = compute_features(scratch, planes.reshape(-1, t.planes, t.height, t.width))
     features = rows[:, : t.cells, t.planes :]
     features[:, :, :CELL_FEATURES], features[:, :, CELL_FEATURES:] = by_cell, overall[:, None]
 
 
 @kernel
 def write_features(
-    look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats
+    scratch: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats
 ) -> None:
     """Implement `compute_features` for flattened planes."""
     for at in range(len(planes)):
-        write_position_features(look, planes[at], by_cell[at], overall[at], turns.NO)
+        write_position_features(scratch, planes[at], by_cell[at], overall[at], turns.NO)
 
 
 @kernel
 def write_position_features(
-    look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats, stops_at_win: bool
+    scratch: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats, stops_at_win: bool
 ) -> bool:
     """Compute one position's features.
 
     Returns:
         Whether `stops_at_win` is set and the features flag a win. They are then undefined.
     """
-    t, turn = look.tables, look.turn
+    t, turn = scratch.tables, scratch.turn
     _decode_board(t, turn, planes)
-    if _explore_choices(look, planes, stops_at_win):
-        clear(look.gains)
+    if _explore_choices(scratch, planes, stops_at_win):
+        clear(scratch.gains)
         return True
     current_lead = turns.LEAD_OFFSET + popcount(turn.boards[START, HELD])
     for seat in range(1, t.players):
         current_lead -= popcount(turn.boards[START, HELD + seat])
     clear(by_cell)
-    _write_cell_features(look, current_lead, by_cell)
-    _write_global_features(look, planes, current_lead, overall)
+    _write_cell_features(scratch, current_lead, by_cell)
+    _write_global_features(scratch, planes, current_lead, overall)
     return stops_at_win and overall[turns.WINS] > 0
 
 
 @kernel
 def write_placement_wins(
-    look: LookaheadScratch, planes: Floats, first: int, end: int, wins: Integers
+    scratch: LookaheadScratch, planes: Floats, first: int, end: int, wins: Integers
 ) -> None:
     """Compute only the `WINS` features of placements, for the cells in `range(first, end)`.
 
     Args:
-        look: Buffers from `new_unpruned_scratch`.
+        scratch: Buffers from `new_unpruned_scratch`.
         planes: A position in the placement phase, float32[planes, height * width].
         first: The first cell.
         end: The end of the range, which may exceed the number of cells.
         wins: The result, int64[2, cells], for `PLACE_ONE` and `PLACE_TWO`.
     """
-    t, turn = look.tables, look.turn
+    t, turn = scratch.tables, scratch.turn
     _decode_board(t, turn, planes)
     hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
     squares = turn.squares[first:end]
-    _explore_placements(look, squares, hand, turns.NO)
+    _explore_placements(scratch, squares, hand, turns.NO)
     for kind in range(len(wins)):
         for i in range(len(squares)):
-            gains = look.gains[kind, squares[i]]
+            gains = scratch.gains[kind, squares[i]]
             wins[kind, first + i] = gains[turns.WINS]
             scoring.clear_gains(gains)
 
 
 @kernel
-def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats) -> None:
+def _write_cell_features(scratch: LookaheadScratch, current_lead: int, out: Floats) -> None:
     """Move `look.gains` to the zeroed array `out` and merge them into `look.best`."""
-    turn = look.turn
+    turn = scratch.turn
     walls = turn.boards[START, turns.WALLS]
     own, other = turns.find_enclosed_cells(turn, walls | turn.markers[0]), empty_like(walls)
     for seat in range(1, len(turn.markers)):
@@ -215,9 +215,9 @@ def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats)
     for cell in range(len(out)):
         square = uint64(turn.squares[cell])
         for kind in range(KINDS):
-            gains = look.gains[kind, square]
+            gains = scratch.gains[kind, square]
             if gains[turns.POSSIBLE]:
-                merge_max(gains, look.best)
+                merge_max(gains, scratch.best)
                 _write_gains(gains, current_lead, out[cell], kind * GAINS)
                 scoring.clear_gains(gains)
     if own | other:
@@ -228,12 +228,12 @@ def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats)
 
 @kernel
 def _write_global_features(
-    look: LookaheadScratch, planes: Floats, current_lead: int, out: Floats
+    scratch: LookaheadScratch, planes: Floats, current_lead: int, out: Floats
 ) -> None:
-    turn, anywhere = look.turn, look.tables.grid[0]
-    merge_max(look.declined, look.best)
-    _write_gains(look.best, current_lead, out, int64(0))
-    _write_gains(look.declined, current_lead, out, int64(DECLINED - BEST))
+    turn, anywhere = scratch.turn, scratch.tables.grid[0]
+    merge_max(scratch.declined, scratch.best)
+    _write_gains(scratch.best, current_lead, out, int64(0))
+    _write_gains(scratch.declined, current_lead, out, int64(DECLINED - BEST))
     for seat in range(len(turn.markers)):
         counts = out[_FIRST_SEAT - BEST + _FEATURES_PER_SEAT * seat :]
         stacks = popcount(turn.boards[START, HELD + seat])
@@ -349,12 +349,12 @@ def _add_rings_below(turn: Turn, cell: int, seat: int, rings: int) -> None:
 
 
 @kernel
-def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool) -> bool:
+def _explore_choices(scratch: LookaheadScratch, planes: Floats, stops_at_win: bool) -> bool:
     """Compute the gains of every choice, including skipping. Return whether it stopped at a win."""
-    t, turn, gains = look.tables, look.turn, look.gains
+    t, turn, gains = scratch.tables, scratch.turn, scratch.gains
     start, phases = turn.steps[START], planes[SEAT_PLANES * t.players :, t.grid[0]]
-    scoring.clear_gains(look.best)
-    scoring.clear_gains(look.declined)
+    scoring.clear_gains(scratch.best)
+    scoring.clear_gains(scratch.declined)
     can_place = phases[RING_PLACEMENT] > 0
     can_move = can_place or phases[MOVEMENT] > 0
     held = turn.boards[START, HELD]
@@ -368,7 +368,7 @@ def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool)
         start[turns.OWED] = start[turns.ELIMINATED]
         clear(turn.claims)
         scoring.score_turn_end(turn, START)
-        merge_max(turn.end, look.declined)
+        merge_max(turn.end, scratch.declined)
         if phases[CAPTURE] == 0:
             for cell in turn.squares:
                 merge_max(turn.claims[cell], gains[LEAVE, cell])
@@ -379,15 +379,15 @@ def _explore_choices(look: LookaheadScratch, planes: Floats, stops_at_win: bool)
         cell, movers = lowest_square(movers), remove_lowest(movers)
         explore_stack(turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND])
         if can_place:
-            merge_max(gains[LEAVE, cell], look.declined)
+            merge_max(gains[LEAVE, cell], scratch.declined)
     if not can_place:
         return False
-    if stops_at_win and look.declined[turns.WINS]:
+    if stops_at_win and scratch.declined[turns.WINS]:
         return True
     hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
-    if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
+    if turn.version > 1 and hand == 0 and not scratch.declined[turns.POSSIBLE]:
         _explore_forced_eliminations(turn, gains)
-    return _explore_placements(look, turn.squares, hand, stops_at_win)
+    return _explore_placements(scratch, turn.squares, hand, stops_at_win)
 
 
 @kernel
@@ -415,7 +415,7 @@ def _may_need_three_rings(turn: Turn) -> bool:
 
 @kernel
 def _explore_placements(
-    look: LookaheadScratch, squares: Integers, hand: int, stops_at_win: bool
+    scratch: LookaheadScratch, squares: Integers, hand: int, stops_at_win: bool
 ) -> bool:
     """Compute the gains of placing on `squares`: on each stack, and as promising new stacks.
 
@@ -428,7 +428,7 @@ def _explore_placements(
     """
     if hand == 0:
         return False
-    turn, gains = look.turn, look.gains
+    turn, gains = scratch.turn, scratch.gains
     prepare_new_stacks(turn)
     start = turn.boards[START]
     tactical = not start[HELD]
@@ -446,17 +446,17 @@ def _explore_placements(
     rated = min(hand, 2) if tactical else 0
     if turn.pruning.shares_captures:
         for placed in range(1, rated + 1):
-            _explore_pruned_stacks(look, squares, taken, placed)
+            _explore_pruned_stacks(scratch, squares, taken, placed)
         return False
-    return _explore_unpruned_stacks(look, squares, taken, rated, hand, stops_at_win)
+    return _explore_unpruned_stacks(scratch, squares, taken, rated, hand, stops_at_win)
 
 
 @kernel
 def _explore_pruned_stacks(
-    look: LookaheadScratch, squares: Integers, taken: Bitboard, placed: int
+    scratch: LookaheadScratch, squares: Integers, taken: Bitboard, placed: int
 ) -> None:
     """Compute the gains of the new stacks of `placed` rings, which share their captures."""
-    turn, gains = look.turn, look.gains
+    turn, gains = scratch.turn, scratch.gains
     for cell in turn.squares:
         if turn.weakest[cell] <= placed and not contains(taken, cell):
             scoring.clear_gains(turn.onward[cell])
@@ -469,7 +469,7 @@ def _explore_pruned_stacks(
 
 @kernel
 def _explore_unpruned_stacks(
-    look: LookaheadScratch,
+    scratch: LookaheadScratch,
     squares: Integers,
     taken: Bitboard,
     rated: int,
@@ -484,12 +484,12 @@ def _explore_unpruned_stacks(
     Returns:
         Whether it stopped at a win.
     """
-    turn, highest = look.turn, rated
+    turn, highest = scratch.turn, rated
     if turn.version > 1:
         # The large boards get here only where a win matters more than the time.
         is_large = len(turn.squares) > _MAX_SMALL_BOARD_CELLS
         highest = min(hand, PLACE_PLANES if is_large or _may_need_three_rings(turn) else 2)
-    trials = look.trials[:highest]
+    trials = scratch.trials[:highest]
     for cell in squares:
         if highest == 0 or turn.heights[cell] > 0 or contains(taken, cell):
             continue
@@ -498,7 +498,7 @@ def _explore_unpruned_stacks(
         for index in range(highest):
             has_win |= trials[index, turns.WINS] > 0
             if index < rated or trials[index, turns.WINS]:
-                merge_max(trials[index], look.gains[min(index, PLACE_TWO), cell])
+                merge_max(trials[index], scratch.gains[min(index, PLACE_TWO), cell])
             scoring.clear_gains(trials[index])
         if stops_at_win and has_win:
             return True

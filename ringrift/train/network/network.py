@@ -77,14 +77,14 @@ class Network(nn.Module):
         places = board.grid_indices if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
-        self.outlook = (
+        self.lookahead = (
             Lookahead(Config(LOOKAHEAD_BOARD_BY_SIDE[a.height], a.players), a.lookahead_version)
             if a.outlook
             else None
         )
         derives_scalars = a.scalars and not needs_external_scalars(a)
         self.derived_scalars = DerivedScalars(a) if derives_scalars else None
-        outputs = a.policy_planes if self.outlook is None else self.outlook.outputs
+        outputs = a.policy_planes if self.lookahead is None else self.lookahead.outputs
         self.policy = nn.Linear(a.channels, outputs)
         self.value = ValueHead(a, board)
         self.auxiliary = AuxiliaryHeads(a)
@@ -138,12 +138,12 @@ class Network(nn.Module):
         Args:
             planes: The input planes, in either form that `forward` accepts.
         """
-        if self.outlook is None:
+        if self.lookahead is None:
             return self._select_cells(planes)
         if planes.dim() == 2:
-            planes, features = unpack_inputs(tables_for(self.outlook.config), planes)
+            planes, features = unpack_inputs(tables_for(self.lookahead.config), planes)
             return torch.cat([self._select_cells(planes), features], 2)
-        return self.outlook(self._select_cells(planes))
+        return self.lookahead(self._select_cells(planes))
 
     def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
         if self.stem_filter is not None and planes.dim() != 2 and is_plain_float32(planes):
@@ -162,14 +162,14 @@ class Network(nn.Module):
 
     def _select_logits(self, x: Tensor, actions: Tensor) -> Tensor:
         """Convert per-cell policy outputs `[R, cells, planes]` to the logits of `actions`."""
-        if self.outlook is not None:
-            return self.outlook.logits(x, actions)
+        if self.lookahead is not None:
+            return self.lookahead.logits(x, actions)
         return self._flatten_policy(x).gather(1, actions)
 
     def _flatten_policy(self, x: Tensor) -> Tensor:
         """Convert per-cell policy outputs `[B, cells, planes]` to logits `[B, actions]`."""
-        if self.outlook is not None:
-            return self.outlook.logits(x)
+        if self.lookahead is not None:
+            return self.lookahead.logits(x)
         if self.places is not None:
             a = self.architecture
             grid = x.new_zeros(x.shape[0], a.height * a.width, x.shape[2])

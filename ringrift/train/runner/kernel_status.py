@@ -28,7 +28,7 @@ GROUPS = (
     "roots",
     "leaves",
     "games",
-    "outlook",
+    "lookahead",
     "baselines",
     "rows",
     "simulations",

@@ -114,7 +114,7 @@ def is_compiled(parts: Collection[str]) -> bool:
 
 
 def compile_kernels(
-    world: JobContext,
+    context: JobContext,
     wait: Callable[[float], None],
     parts: Collection[str] | None = None,
     upcoming: Collection[str] = (),
@@ -122,7 +122,7 @@ def compile_kernels(
     """Compile kernel groups, waiting for those that another process is compiling.
 
     Args:
-        world: The job's context. If the job is stopped, this returns after the current group.
+        context: The job's context. If the job is stopped, this returns after the current group.
         wait: Sleeps for a number of seconds.
         parts: The groups that the job needs. The default is `ALL`.
         upcoming: Groups that later jobs need. This job compiles them instead of waiting, and
@@ -131,16 +131,16 @@ def compile_kernels(
     parts = ALL if parts is None else parts
     if is_compiled(parts):
         return
-    with _CompileProgress(world, parts) as progress:
+    with _CompileProgress(context, parts) as progress:
         compiled = False
         while not is_compiled(parts):
             progress.report()
-            if world.stopping():
+            if context.stopping():
                 return
             compiled = _compile_any(parts)
             if not compiled and not _compile_any(upcoming):
                 wait(_POLL_INTERVAL_S)
-        while not compiled and not world.stopping() and _compile_any(upcoming):
+        while not compiled and not context.stopping() and _compile_any(upcoming):
             progress.report()
 
 
@@ -278,10 +278,10 @@ def _compile_network(t: Tables, preset: str = "tiny") -> None:
 
 def _compile_large_lookahead(_small: Tables) -> None:
     t = tables_for(_LARGE_CONFIG)
-    look = new_lookahead_scratch(_LARGE_CONFIG)
+    scratch = new_lookahead_scratch(_LARGE_CONFIG)
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
-    compute_features(look, planes[:0])
-    write_placement_wins(look, planes.reshape(t.planes, -1), 0, 0, np.zeros((2, 0), np.int64))
+    compute_features(scratch, planes[:0])
+    write_placement_wins(scratch, planes.reshape(t.planes, -1), 0, 0, np.zeros((2, 0), np.int64))
     _compile_simulation_loop(t, _LARGE_CONFIG)
 
 
@@ -416,23 +416,23 @@ _PARTS = {
     "roots": _KernelGroup(_compile_root_setup, ("turns",)),
     "leaves": _KernelGroup(_compile_leaf_evaluation, ("planes",)),
     "games": _KernelGroup(_play_sample_game, ("descent", "leaves", "roots")),
-    "outlook": _KernelGroup(partial(_compile_network, preset="scout")),
+    "lookahead": _KernelGroup(partial(_compile_network, preset="scout")),
     "baselines": _KernelGroup(_compile_baselines, ("turns",)),
     "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
-    "gradients": _KernelGroup(_compile_gradients, ("outlook",)),
-    "simulations": _KernelGroup(_compile_simulation_loop, ("games", "outlook")),
+    "gradients": _KernelGroup(_compile_gradients, ("lookahead",)),
+    "simulations": _KernelGroup(_compile_simulation_loop, ("games", "lookahead")),
     "large": _KernelGroup(_compile_large_lookahead, ("simulations",)),
 }
 ON_DEMAND = ("gradients", "large")
 """Groups for training and the large boards, which load only where they are needed."""
 ALL = tuple(part for part in _PARTS if part not in ON_DEMAND)
 MATCHES = tuple(part for part in ALL if part != "rows")
-_LOOKAHEAD = ("outlook", "simulations")
+_LOOKAHEAD = ("lookahead", "simulations")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", *_LOOKAHEAD))
 """The kernel groups needed for the first self-play games."""
 _LOOKAHEAD_SELFPLAY = (*(part for part in SELFPLAY if part != "network"), *_LOOKAHEAD)
 """Self-play with `scout` does not wait for the kernels of `tiny`."""
-_TRAINING = (*SELFPLAY, "outlook", "gradients", "rows")
+_TRAINING = (*SELFPLAY, "lookahead", "gradients", "rows")
 
 
 def required_kernels(spec: JobSpec) -> tuple[str, ...]:

@@ -88,7 +88,7 @@ class WinFinder:
 
     def _propose(
         self,
-        look: features.LookaheadScratch,
+        lookahead: features.LookaheadScratch,
         row: Row,
         moves: list[int],
         stopping: Callable[[], bool],
@@ -102,7 +102,7 @@ class WinFinder:
         for first in range(0, t.cells, _CELLS_PER_POLL):
             if stopping():
                 break
-            features.write_placement_wins(look, flat, first, first + _CELLS_PER_POLL, wins)
+            features.write_placement_wins(lookahead, flat, first, first + _CELLS_PER_POLL, wins)
         proposed = {
             encode(PLACE, cell, rings)
             for rings in range(1, PLACE_PLANES + 1)

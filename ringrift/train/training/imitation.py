@@ -53,7 +53,7 @@ def imitate(
 def relabel_batch(teacher: Network, config: Config, batch: Batch) -> Batch:
     """Return a batch whose policy, win and rank targets are `teacher`'s predictions."""
     planes = batch.planes
-    if planes.dim() == 2 and teacher.outlook is None:
+    if planes.dim() == 2 and teacher.lookahead is None:
         planes, _ = unpack_inputs(tables_for(config), planes)
     targets = batch.policy
     outputs = teacher(planes, wanted=(targets.rows, targets.actions))

@@ -230,10 +230,10 @@ class Learner:
         self.threads = 1
         self._fused: FusedThreads | None = None
         self._fused_average: FusedTraining | None = None
-        self.optimiser: torch.optim.Optimizer | FlatAdamW
+        self.optimizer: torch.optim.Optimizer | FlatAdamW
         if precision == "float32" and can_fuse_training(self.network, group.device):
             averaged, raw = flatten_state(self.average), flatten_state(self.network)
-            self.optimiser = FlatAdamW(
+            self.optimizer = FlatAdamW(
                 self._parameters, raw.parameters, _ADAM_EPSILON, _WEIGHT_DECAY
             )
             all_reduce = group.all_reduce if group.size > 1 else None
@@ -243,7 +243,7 @@ class Learner:
             self._fused_average = FusedTraining(self.average, averaged)
         else:
             averaged, raw = map(_parameters_and_buffers, (self.average, self.network))
-            self.optimiser = torch.optim.AdamW(
+            self.optimizer = torch.optim.AdamW(
                 self._parameters, lr=0.0, eps=_ADAM_EPSILON, weight_decay=_WEIGHT_DECAY, fused=True
             )
         self._averaged_pairs = list(zip(averaged, raw, strict=True))
@@ -268,7 +268,7 @@ class Learner:
             self.network.train(learning)
             for norm in self._frozen_norms:
                 norm.eval()
-        self.optimiser.zero_grad()
+        self.optimizer.zero_grad()
         if self._fused is not None:
             return self._forward_backward_fused(self._fused, batches, learning)
         counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0)
@@ -296,16 +296,16 @@ class Learner:
     def _forward_backward_fused(
         self, fused: FusedThreads, batches: list[Batch], learning: bool
     ) -> StepLosses:
-        assert isinstance(self.optimiser, FlatAdamW)
+        assert isinstance(self.optimizer, FlatAdamW)
         counts = np.zeros(len(TERMS))
         for batch in batches:
             counts += _count_targets(batch)
         self._all_reduce(counts)
         factors = np.array(self.loss_weights) / np.maximum(counts, 1)
-        sums = fused.run(batches, factors, self.optimiser.grad if learning else None)
+        sums = fused.run(batches, factors, self.optimizer.grad if learning else None)
         self._all_reduce(sums)
         if learning:
-            self.group.all_reduce([self.optimiser.grad])
+            self.group.all_reduce([self.optimizer.grad])
         counts *= _list_present_heads(self.network)
         return StepLosses(tuple(sums.tolist()), tuple(counts.tolist()), float(factors @ sums))
 
@@ -327,16 +327,16 @@ class Learner:
 
     def step(self, rate: float, rows: int) -> bool:
         """Apply the gradients from `forward_backward`. Return False if they are not finite."""
-        if isinstance(self.optimiser, FlatAdamW):
-            if not self.optimiser.step(rate, _MAX_GRADIENT_NORM):
+        if isinstance(self.optimizer, FlatAdamW):
+            if not self.optimizer.step(rate, _MAX_GRADIENT_NORM):
                 return False
         else:
             norm = nn.utils.clip_grad_norm_(self._parameters, _MAX_GRADIENT_NORM)
             if not bool(torch.isfinite(norm)):
                 return False
-            for group in self.optimiser.param_groups:
+            for group in self.optimizer.param_groups:
                 group["lr"] = rate
-            self.optimiser.step()
+            self.optimizer.step()
         self.rows += rows
         self._update_average(rows)
         return True
@@ -358,7 +358,7 @@ class Learner:
         named = {f"network/{name}": t for name, t in self.network.state_dict().items()}
         named |= {f"average/{name}": t for name, t in self.average.state_dict().items()}
         for name, parameter in self.network.named_parameters():
-            state = self.optimiser.state.get(parameter)
+            state = self.optimizer.state.get(parameter)
             if state:
                 named |= {f"{moment}/{name}": state[moment] for moment in _MOMENTS}
                 named[f"step/{name}"] = state["step"]
@@ -374,7 +374,7 @@ class Learner:
             prefix = f"{part}/"
             own = {n.removeprefix(prefix): t for n, t in tensors.items() if n.startswith(prefix)}
             module.load_state_dict(own)
-        self.optimiser.state.clear()
+        self.optimizer.state.clear()
         for name, parameter in self.network.named_parameters():
             if f"step/{name}" in tensors:
                 moments = {
@@ -385,9 +385,9 @@ class Learner:
                 }
                 # The fused optimizer keeps its step count on the parameter's device.
                 step = tensors[f"step/{name}"].to(parameter.device)
-                self.optimiser.state[parameter] = {"step": step} | moments
-        if isinstance(self.optimiser, FlatAdamW):
-            self.optimiser.flatten_moments()
+                self.optimizer.state[parameter] = {"step": step} | moments
+        if isinstance(self.optimizer, FlatAdamW):
+            self.optimizer.flatten_moments()
         self.rows = rows
 
     def _update_average(self, rows: int) -> None:

@@ -43,7 +43,7 @@ def is_group_member() -> bool:
 
 
 def train_on_gpus(
-    gpus: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str] = COMMAND
+    gpus: Sequence[str], job: TrainingJob, context: JobContext, command: Sequence[str] = COMMAND
 ) -> Finished | Failed:
     """Train with one process for each GPU in `gpus`, and return once all have exited.
 
@@ -52,7 +52,7 @@ def train_on_gpus(
     """
     micro_batches = 1
     while True:
-        outcome = _run_ranks(gpus, job, world, command, micro_batches)
+        outcome = _run_ranks(gpus, job, context, command, micro_batches)
         if isinstance(outcome, Finished) or outcome.code != "gpu_out_of_memory":
             return outcome
         micro_batches *= 2

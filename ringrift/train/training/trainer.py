@@ -64,7 +64,7 @@ _MAX_VALIDATION_SAMPLES = 4096
 _POLICY, _WINS = TERMS.index("policy"), TERMS.index("wins")
 
 
-def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | None:
+def train_model(job: TrainingJob, context: TrainingContext) -> TrainingDone | None:
     """Train on the job's window and write `<sha256>.safetensors` and `.state` to `job.out_dir`.
 
     Nothing is published if the job fails or is stopped, and its samples still count as new. A
@@ -73,7 +73,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
 
     Args:
         job: The job spec.
-        around: Callbacks and process group.
+        context: Callbacks and process group.
 
     Returns:
         The result, or None if the job was stopped or this process is not rank 0.
@@ -84,28 +84,28 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         WeightsError, CheckpointError: The parent model or its optimizer state is invalid.
         GpuOutOfMemoryError: A rank of a multi-GPU job ran out of memory.
     """
-    started = around.clock()
+    started = context.clock()
     budget = int(job.max_reuse * job.new_rows)
     if budget < 1:
         raise TrainingError(f"There are no new samples to train on (new_rows is {job.new_rows}).")
     config = Config.parse(job.config)
-    learner, teacher = _create_learner(job, config, around.group)
+    learner, teacher = _create_learner(job, config, context.group)
     before = {name: tensor.clone() for name, tensor in learner.average.state_dict().items()}
-    window = _load_window(job, config, around)
+    window = _load_window(job, config, context)
     if window is None:
         return None
-    run = TrainingLoop(job, learner, window, budget, around)
+    run = TrainingLoop(job, learner, window, budget, context)
     with closing(run.loader):
         teacher = None if run.has_checkpoint else teacher
-        if teacher is not None and not imitate(job, learner, teacher, window, around):
+        if teacher is not None and not imitate(job, learner, teacher, window, context):
             return None
-        if not run.train() or not around.group.is_main:
+        if not run.train() or not context.group.is_main:
             return None
     _check_divergence(learner, config)
     validation, rows = window.gather(
         np.array(window.validation_samples[-_MAX_VALIDATION_SAMPLES:], np.int64)
     )
-    batch_size = max(1, job.batch_size // around.group.size // run.micro_batches)
+    batch_size = max(1, job.batch_size // context.group.size // run.micro_batches)
     *holdout, entropy = _validate(learner, BatchBuilder(validation), rows, batch_size)
     candidate, state = _publish(job, learner, _format_search_budget(window.summarize_searches()))
     return TrainingDone(
@@ -125,7 +125,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
             not torch.equal(tensor, before[name])
             for name, tensor in learner.average.state_dict().items()
         ),
-        seconds=around.clock() - started,
+        seconds=context.clock() - started,
         state_path=str(state.path),
         state_sha256=state.sha256,
         state_bytes=state.bytes,

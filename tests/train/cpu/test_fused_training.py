@@ -69,8 +69,8 @@ def create_learners(network: Network, **options) -> tuple[Learner, Learner]:
     """Return a fused learner, and a float64 learner that uses PyTorch."""
     fused = Learner(copy.deepcopy(network), CPU, "float32", **options)
     plain = Learner(copy.deepcopy(network).double(), CPU, "float32", **options)
-    assert isinstance(fused.optimiser, FlatAdamW)
-    assert isinstance(plain.optimiser, torch.optim.AdamW)
+    assert isinstance(fused.optimizer, FlatAdamW)
+    assert isinstance(plain.optimizer, torch.optim.AdamW)
     return fused, plain
 
 
@@ -146,7 +146,7 @@ def test_micro_batches_accumulate_even_without_policy_targets():
     compare_losses(fused, plain, batches)
     compare_gradients(fused, plain)
     compare_losses(fused, plain, batches, learning=False)
-    assert not fused.optimiser.grad.any()
+    assert not fused.optimizer.grad.any()
 
 
 @dataclass(frozen=True)
@@ -189,7 +189,7 @@ def test_two_ranks_match_pytorch_on_the_whole_batch(fine_tune):
     assert losses[0] == losses[1]
     assert losses[0].counts == expected.counts
     assert losses[0].sums == pytest.approx(expected.sums, rel=2e-4)
-    assert torch.equal(ranks[0].optimiser.grad, ranks[1].optimiser.grad)
+    assert torch.equal(ranks[0].optimizer.grad, ranks[1].optimizer.grad)
     for learner in ranks:
         compare_gradients(learner, plain)
 

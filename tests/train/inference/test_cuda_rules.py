@@ -214,7 +214,7 @@ def leave_tf32_off(monkeypatch):
 
 def check_precision_on_noise(monkeypatch):
     def draw_noise(network, _device):
-        return autotune.draw_random_inputs(512, packed_size(tables_for(network.outlook.config)))
+        return autotune.draw_random_inputs(512, packed_size(tables_for(network.lookahead.config)))
 
     monkeypatch.setattr(autotune, "_build_check_inputs", draw_noise)
 

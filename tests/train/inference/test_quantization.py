@@ -94,7 +94,7 @@ def search_random_positions(network, config):
         f = search._forest
         planes = np.zeros((f.nodes[0], t.planes, t.height, t.width), np.float32)
         write_batch(t, f.state[0, : f.nodes[0]], planes, new_scratch(t))
-        is_flagged = compute_features(network.outlook.new_scratch(), planes)[1][:, WINS] > 0
+        is_flagged = compute_features(network.lookahead.new_scratch(), planes)[1][:, WINS] > 0
         yield f, np.flatnonzero(is_flagged & (f.choices[0, : f.nodes[0]] > 0))
 
 

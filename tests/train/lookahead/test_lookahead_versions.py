@@ -53,7 +53,9 @@ def test_version_is_stored_only_if_older_releases_must_reject_the_model(tmp_path
         config=CONFIG.name, architecture=network.architecture, parent=None, run_id=""
     )
     path = save_weights(tmp_path, network, info).path
-    assert load_weights(path, CONFIG)[1].outlook.version == read_lookahead_version(path) == version
+    assert (
+        load_weights(path, CONFIG)[1].lookahead.version == read_lookahead_version(path) == version
+    )
     assert (b"lookahead_version" in path.read_bytes()) == (version == 2)
 
 

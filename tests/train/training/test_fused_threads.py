@@ -49,7 +49,7 @@ def test_threads_compute_the_step_of_their_micro_batches(builder, threads, parts
         expected = alone.forward_backward(split_batch(builder, parts), learning=True)
         actual = shared.forward_backward(split_batch(builder, parts), learning=True)
     assert actual.sums == pytest.approx(expected.sums, rel=1e-4)
-    torch.testing.assert_close(shared.optimiser.grad, alone.optimiser.grad, atol=1e-4, rtol=1e-3)
+    torch.testing.assert_close(shared.optimizer.grad, alone.optimizer.grad, atol=1e-4, rtol=1e-3)
 
 
 def test_running_statistics_are_those_of_the_first_thread(builder):

@@ -65,16 +65,16 @@ def _select_new_leaves(
     w: SearchScratch,
     b: _Batch,
     p: CompiledPass,
-    look: LookaheadScratch,
+    lookahead: LookaheadScratch,
     tile: Tile,
 ) -> int:
     """Like `select_leaves`, but run the network on each skipped position that a search passes."""
-    t = look.tables
+    t = lookahead.tables
     for g in range(len(f.status)):
         capacity = kernels.select_leaves(f, t, w, g, g + 1)
         while f.status[g] == WAITING and f.has_value[g, f.leaf[g]]:
             kernels.encode_leaf(f, t, m, w, g, b.planes[0])
-            write_position_features(look, b.flat_planes[0], p.by_cell[0], p.overall[0], NO)
+            write_position_features(lookahead, b.flat_planes[0], p.by_cell[0], p.overall[0], NO)
             b.slots[0] = g
             _evaluate_batch(f, m, w, b, p, tile, int64(1))
             capacity = kernels.select_leaves(f, t, w, g, g + 1)
@@ -90,13 +90,13 @@ def _simulate(
     w: SearchScratch,
     b: _Batch,
     p: CompiledPass,
-    look: LookaheadScratch,
+    lookahead: LookaheadScratch,
     tile: Tile,
     max_batches: int,
 ) -> tuple[int, int]:
-    t, evaluations = look.tables, int64(0)
+    t, evaluations = lookahead.tables, int64(0)
     for _ in range(max_batches):
-        capacity = _select_new_leaves(f, m, w, b, p, look, tile)
+        capacity = _select_new_leaves(f, m, w, b, p, lookahead, tile)
         if capacity > 0:
             return evaluations, capacity
         count, earlier = int64(0), evaluations
@@ -107,7 +107,7 @@ def _simulate(
             kernels.encode_leaf(f, t, m, w, g, b.planes[count])
             may_skip = p.trusts_flags > 0 and f.leaf[g] > 0
             planes, by_cell, overall = b.flat_planes[count], p.by_cell[count], p.overall[count]
-            if write_position_features(look, planes, by_cell, overall, may_skip):
+            if write_position_features(lookahead, planes, by_cell, overall, may_skip):
                 write_flagged_win(WIN_SHARE, b.values[t.players :], b.values[: t.players])
                 kernels.finish_leaf(f, t, w, g, b.values, False)
                 continue
