@@ -1,4 +1,4 @@
-"""Remove a member at its own request: drain it, demote it and revoke it.
+"""The peer route by which a member leaves: drain it, demote it and revoke it.
 
 The member polls `POST /leave` on another voter, and each request takes the next step. The steps
 follow from the state, so an interrupted member can continue with any voter. A revoked member gets

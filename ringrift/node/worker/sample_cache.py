@@ -1,4 +1,4 @@
-"""Keep the sample caches within the disk budget. A later job rebuilds what it needs."""
+"""Keep a worker's sample caches within the disk budget. A later job rebuilds what it needs."""
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
