@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from benchmarks.experiments.saved_jobs import play_builtin_games
+from benchmarks.builtin_games import play_builtin_games
 from ringrift import builtin
 from ringrift.stats.schedule import SAMPLES_PER_THREAD
 from ringrift.train.base.model_export import inspect_model_file
@@ -49,7 +49,7 @@ def main() -> None:
     model = builtin.get_model_path(CONFIG)
     spawn = multiprocessing.get_context("spawn")
     with tempfile.TemporaryDirectory() as out, ProcessPoolExecutor(threads, spawn) as pool:
-        shards = play_builtin_games(CONFIG, GAMES, Path(out)).shards
+        shards = play_builtin_games(CONFIG, GAMES, Path(out))
         job = TrainingJob(
             config=CONFIG,
             run_id="0" * 32,

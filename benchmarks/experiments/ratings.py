@@ -87,11 +87,9 @@ class Scenario:
 class Run:
     """One configuration on a single node, which alternates between training and evaluation."""
 
-    def __init__(
-        self, scenario: Scenario, seed: int, state_format: int = NEWEST, config: str | None = None
-    ):
+    def __init__(self, scenario: Scenario, seed: int, state_format: int = NEWEST):
         self.scenario, self.rng = scenario, random.Random(seed)
-        self.config = config or f"hex8_{scenario.players}p"
+        self.config = f"hex8_{scenario.players}p"
         self.settings = PipelineSettings(configs=(self.config,))
         self.ledger = Ledger.bootstrap(state_format)
         self.state = self.ledger.state

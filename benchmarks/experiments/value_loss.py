@@ -1,22 +1,22 @@
 """Compare the value loss of the built-in models on fresh games with the loss of guessing.
 
-    python -m benchmarks.experiments.value_loss --out DIR [CONFIG ...]
+    python -m benchmarks.experiments.value_loss [CONFIG ...]
 
 Each model plays itself with default settings. The loss is the cross entropy of its win
 probabilities, without search, against the winner. It leaves out the last two turns of each game,
-whose outcome is easy to predict. The margin is a 95% interval over games. The games are saved in
-DIR, so the same command resumes an interrupted run.
+whose outcome is easy to predict. The margin is a 95% interval over games.
 """
 
 import argparse
 import math
+import tempfile
 from pathlib import Path
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from benchmarks.experiments.saved_jobs import play_builtin_games
+from benchmarks.builtin_games import play_builtin_games
 from ringrift import builtin, load_weights, read_shard
 from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import CONFIGS, Config
@@ -64,14 +64,16 @@ def measure_loss(config: Config, data: Dataset) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("configs", nargs="*", type=Config.parse, default=CONFIGS)
-    parser.add_argument("--out", type=Path, required=True, help="directory for the saved games")
     options = parser.parse_args()
     torch.set_num_threads(1)
     retain_freed_memory()
     for config in options.configs:
         games = LARGE_BOARD_GAMES if is_large_board(config.name) else GAMES
-        shards = play_builtin_games(config.name, games, options.out.resolve() / config.name).shards
-        data = concatenate_datasets([build_dataset(config, *read_shard(it.path)) for it in shards])
+        with tempfile.TemporaryDirectory() as out:
+            shards = [
+                read_shard(it.path) for it in play_builtin_games(config.name, games, Path(out))
+            ]
+        data = concatenate_datasets([build_dataset(config, *shard) for shard in shards])
         loss, margin = measure_loss(config, data)
         print(
             f"{config.name}: {loss:.3f} ± {margin:.3f} in {data.games} games; guessing has "

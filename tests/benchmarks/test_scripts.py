@@ -37,16 +37,14 @@ SMALL_RUNS = {
     "tactics": "hex8_2p --wins 2",
     "training_threads": "--rounds 1 --samples 512",
     "experiments.calibrate_anchors": "--config hex8_2p --builtin --out OUT",
-    "experiments.cpu_budget": "--cpu-seconds 10 --games 2 --out OUT",
     "experiments.curves": "--seeds 1",
     "experiments.first_turn": "builtin --openings 2 --simulations 2",
     "experiments.heuristic": "--config hex8_2p --games 4",
     "experiments.promotion": "--challengers 10 --runs 1",
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
-    "experiments.rating_agreement": "OUT builtin --config hex8_2p --selfplay-s 10 --games 4",
     "experiments.ratings": "--runs 2",
     "experiments.tune_heuristic": "--rounds 4",
-    "experiments.value_loss": "hex8_2p --out OUT",
+    "experiments.value_loss": "hex8_2p",
 }
 SMALL_CONSTANTS = {
     "backup_cost": {"ARCHIVES": (100,), "DELAY_S": 0.001},
