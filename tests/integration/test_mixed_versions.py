@@ -37,7 +37,7 @@ ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
 UNREACHABLE_ACTIONS = {"RecordAction", "ReleaseNode"}
 """`test_fleet_operations.py` and `tests/node/test_panel_process.py` run these successfully.
 
-Only `fleet watch` records actions. Only a panel quarantines a node, and needs more than two workers.
+Only `fleet watch` records actions. Only a panel quarantines a node, and needs over two workers.
 """
 ONE_TIME_ACTIONS = {"ApproveJoin", "DenyJoin", "TransferModel"}
 READ_COMMANDS = (
