@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from itertools import pairwise
 
 import pytest
 
@@ -30,3 +31,10 @@ def test_every_page_has_an_example_and_no_internals(monkeypatch) -> None:
 def test_usage_names_the_arguments() -> None:
     usage = ringrift("models", "export", "--help").stdout.splitlines()[0]
     assert usage.rstrip() == "Usage: ringrift models export [MODEL] [OUT] [OPTIONS]"
+
+
+def test_paragraphs_fill_the_terminal() -> None:
+    lines = ringrift("drain", "--help").stdout.split("\n\n")[2].splitlines()
+    assert len(lines) > 1
+    for line, following in pairwise(lines):
+        assert len(f"{line.rstrip()} {following.split()[0]}") > 100

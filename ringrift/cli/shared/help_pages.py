@@ -28,6 +28,7 @@ def prepare_help(parser: App, arguments: Sequence[str]) -> None:
     app = apps[-1]
     name = " ".join(words)
     app.usage = _format_usage(app, name)
+    app.help = _unwrap(app.help)
     app.help_formatter = _PanelFormatter(app)
     if example := next(_find_any_example(app, name, parser), None):
         app.help_epilogue = f"Example: {example}"
@@ -60,6 +61,11 @@ def _find_any_example(app: App, name: str, parser: App) -> Iterator[str]:
         yield from find_examples(app, name, parser)
     for child in list_subcommands(app):
         yield from _find_any_example(app[child], f"{name} {child}", parser)
+
+
+def _unwrap(docstring: str) -> str:
+    """Join the lines of each paragraph, so that only the terminal's width breaks them."""
+    return re.sub(r"(?<=\S)\n(?=\S)", " ", inspect.cleandoc(docstring))
 
 
 def _format_usage(app: App, name: str) -> str:
