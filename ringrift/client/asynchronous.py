@@ -208,7 +208,11 @@ class AsyncClient:
         return await self._call("GET", "/settings", SettingsView)
 
     async def day(self) -> DayView:
-        """Return games, CPU load and cluster health for the last 24 hours."""
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The caller may not read the node's history.
+        """
         return await self._call("GET", "/day", DayView)
 
     async def hour(self) -> DayView:

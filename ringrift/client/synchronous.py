@@ -207,7 +207,11 @@ class Client:
         return self._call("GET", "/settings", SettingsView)
 
     def day(self) -> DayView:
-        """Return games, CPU load and cluster health for the last 24 hours."""
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The caller may not read the node's history.
+        """
         return self._call("GET", "/day", DayView)
 
     def hour(self) -> DayView:
