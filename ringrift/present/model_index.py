@@ -19,7 +19,7 @@ def label_matches(model: ModelView) -> list[tuple[str, MatchView]]:
 def _label_test(match: MatchView) -> str:
     if match.equal_time:
         return "equal time"
-    return "sequential" if match.early else "fixed length"
+    return "title test" if match.early else "fixed length"
 
 
 class ModelIndex:
