@@ -199,9 +199,10 @@ class Fleet:
         outcome: Outcome = SELFPLAY_DONE
         sha256 = self.file()
         match item.payload:
-            case SelfplayWork(weights=weights):
+            case SelfplayWork(weights=weights, games_per_shard=max_games):
                 source = weights or "untrained"
                 facts = replace(shard(int(sha256, 16)), config=item.config, source=source)
+                facts = replace(facts, games=min(facts.games, max_games))
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
             case TrainingWork():
                 outcome = replace(training_outcome_for(item.payload, sha256), bytes=self.size)
