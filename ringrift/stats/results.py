@@ -325,7 +325,7 @@ def list_files(folder: Path) -> list[Path]:
 
     def fail(error: OSError) -> None:
         if isinstance(error, NotADirectoryError):
-            raise ResultsError(f"{folder} is a file. Pass its directory, {folder.parent}.")
+            raise ResultsError(f"{folder} is a file. Pass the directory that contains it.")
         raise ResultsError(f"{error.filename} cannot be read ({error.strerror}).")
 
     files = sorted(walk_files(folder, fail, hidden=True))

@@ -11,11 +11,15 @@ from ringrift.sim.pipeline.cluster import Cluster
 from ringrift.sim.pipeline.jobs import Jobs
 
 BUILTIN_ELO: Final = 1650.0
-SCOUT_ELO_PER_DOUBLING: Final = 35.0
-"""Measured on `hex8_2p`, with a 95% interval of 7 to 61. Every other figure here is assumed."""
+SCOUT_ELO_PER_DOUBLING: Final = 20.0
+SCOUT_BASE_SAMPLES: Final = 150_000
+"""This curve gives the gains that were measured on `hex8_2p` after one and two CPU hours.
+
+Every other figure here is assumed.
+"""
 GPU_ELO_PER_DOUBLING: Final = 80.0
+GPU_BASE_SAMPLES: Final = 5_000_000
 NOISE_ELO: Final = 8.0
-BUILTIN_SAMPLES: Final = 5e6
 MAX_SCOUT_GAIN_ELO: Final = 150.0
 BREAKTHROUGH_ELO: Final = 50.0
 
@@ -50,10 +54,10 @@ class Learning:
             start_elo = self._jobs.get_elo(work.parent)
             samples = self.earlier_samples.get(config, 0.0)
         samples += drawn
-        doublings = math.log2(1 + samples / BUILTIN_SAMPLES)
         if is_large:
-            gain = GPU_ELO_PER_DOUBLING * doublings
+            gain = GPU_ELO_PER_DOUBLING * math.log2(1 + samples / GPU_BASE_SAMPLES)
         else:
+            doublings = math.log2(1 + samples / SCOUT_BASE_SAMPLES)
             gain = min(MAX_SCOUT_GAIN_ELO, SCOUT_ELO_PER_DOUBLING * doublings)
         elo = start_elo + gain + self._cluster.rng.gauss(0, NOISE_ELO)
         if is_large:
