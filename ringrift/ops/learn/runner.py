@@ -181,7 +181,7 @@ class Runner:
             self._last_training = LastTraining(record.config)
         for command in self._last_training.plan(state, pipeline):
             await node.context.propose(command)
-        if not self._last_training.is_done(node.context.state()):
+        if not self._last_training.poll(node.context.state()):
             return None
         record.completed = self.limits
         return "budget used"

@@ -42,14 +42,25 @@ class LastTraining:
 
     config: str
     _has_begun: bool = False
+    _awaited: frozenset[int] | None = None
 
     def plan(self, state: ClusterState, settings: PipelineSettings) -> list[AddWork]:
         """Return the job to queue, in the first call only."""
         had_begun = self._has_begun
         self._has_begun = True
-        if had_begun or not self.is_done(state) or not count_new_samples(state, self.config):
+        if had_begun or self._list_open_jobs(state) or not count_new_samples(state, self.config):
             return []
         return plan_training_job(state, state.configs.rows[self.config], settings, frozenset())
 
-    def is_done(self, state: ClusterState) -> bool:
-        return not any(item.live for item in list_training_items(state, self.config))
+    def poll(self, state: ClusterState) -> bool:
+        """Return whether the jobs that were open in the first call have ended.
+
+        Later jobs do not count. On many cores, one is always queued as soon as the previous ends.
+        """
+        open_jobs = self._list_open_jobs(state)
+        if self._awaited is None:
+            self._awaited = open_jobs
+        return self._awaited.isdisjoint(open_jobs)
+
+    def _list_open_jobs(self, state: ClusterState) -> frozenset[int]:
+        return frozenset(item.id for item in list_training_items(state, self.config) if item.live)

@@ -58,24 +58,27 @@ class Cluster:
 
     def train(self, unreachable=frozenset()):
         """Run every due job on a node that can claim it, and return the models by track."""
-        models = {}
-        for track, command in self.plan(unreachable).items():
-            work, item = command.payload, self.do(command).item
-            parent = self.state.models.rows.get(work.parent)
-            preset = work.preset or find_preset(parent.provenance.architecture)
-            self.files += 2
-            outcome = replace(
-                training_outcome_for(work, sha(self.files)),
-                bytes=4 * PARAMETERS[preset],
-                state=sha(self.files - 1),
-                architecture=(TRUNKS | LOOKAHEAD_TRUNKS)[preset],
-            )
-            node = command.target or ("gpu" if command.needs.gpu else "n")
-            claim = self.ledger.claim(node=node, boot=self.state.members.rows[node].boot)
-            self.do(c.CompleteWork(item=item, claim=claim.claim, outcome=outcome))
-            self.do(c.ReportFiles(node="n", has=(outcome.model, outcome.state)))
-            models[track] = outcome.model
-        return models
+        jobs = self.plan(unreachable)
+        return {track: self.complete(self.do(command).item) for track, command in jobs.items()}
+
+    def complete(self, item):
+        """Run a queued training job, and return its model."""
+        queued = self.state.work.rows[item]
+        work = queued.payload
+        parent = self.state.models.rows.get(work.parent)
+        preset = work.preset or find_preset(parent.provenance.architecture)
+        self.files += 2
+        outcome = replace(
+            training_outcome_for(work, sha(self.files)),
+            bytes=4 * PARAMETERS[preset],
+            state=sha(self.files - 1),
+            architecture=(TRUNKS | LOOKAHEAD_TRUNKS)[preset],
+        )
+        node = queued.target or ("gpu" if queued.needs.gpu else "n")
+        claim = self.ledger.claim(node=node, boot=self.state.members.rows[node].boot)
+        self.do(c.CompleteWork(item=item, claim=claim.claim, outcome=outcome))
+        self.do(c.ReportFiles(node="n", has=(outcome.model, outcome.state)))
+        return outcome.model
 
     def promote(self, model):
         verdict = Verdict("promoted", self.row.champion, (), "")
