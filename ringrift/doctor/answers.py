@@ -1,4 +1,4 @@
-"""Run the known-answer check that workers repeat, with every stage."""
+"""The `doctor` check that runs every stage of the workers' known-answer check."""
 
 import time
 from pathlib import Path

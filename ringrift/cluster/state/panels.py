@@ -1,4 +1,4 @@
-"""The evaluation panels of the candidates that have no verdict yet.
+"""The state's table of the evaluation panels whose candidates have no verdict yet.
 
 A panel runs one stage at a time. Its members agree on the stage's results in a hashgraph, and the
 state records them once a supermajority has confirmed the same results.

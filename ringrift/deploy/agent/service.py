@@ -1,4 +1,4 @@
-"""Configure, inspect and control the node's service, with or without systemd."""
+"""The agent's control of the node's service, with or without systemd."""
 
 from __future__ import annotations
 

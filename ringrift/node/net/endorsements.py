@@ -1,4 +1,4 @@
-"""Sign a panel's evidence with a voter's intermediate key, and verify it against the root."""
+"""Sign a panel's evidence with a voter's credentials, and verify it against the root."""
 
 import datetime as dt
 from typing import Final

@@ -1,4 +1,4 @@
-"""Measure the CPU time of a node's jobs."""
+"""Measure the CPU time of the jobs of a `learn` run."""
 
 from contextlib import suppress
 

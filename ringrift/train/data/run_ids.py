@@ -1,4 +1,4 @@
-"""Derive distinct run IDs for self-play runs that share a seed.
+"""Derive distinct run IDs for the shards of self-play runs that share a seed.
 
 A game is identified by its run ID and number, so runs that play different games need different IDs.
 Runs with the same seed can also play identical games. Their IDs therefore share a suffix, the
