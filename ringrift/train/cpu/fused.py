@@ -31,6 +31,7 @@ from ringrift.train.cpu.fused_weights import (
     convert_policy_head,
     extract_weights,
 )
+from ringrift.train.cpu.int8_products import GROUP_CHANNELS
 from ringrift.train.cpu.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
 from ringrift.train.cpu.tile import MAX_LANES, RELU, aligned_empty, select_tile
 from ringrift.train.cpu.winograd import POINTS, build_patches
@@ -99,7 +100,8 @@ class FusedNetwork:
         a = self.architecture = folded.architecture
         assert can_fuse(a), a
         self.is_quantized = quantized
-        self._tile = select_tile(a.channels)
+        # The 8-bit kernels read whole groups, so the padded width must be a multiple of a group.
+        self._tile = select_tile(a.channels + -a.channels % GROUP_CHANNELS)
         self._grid_indices = (
             np.arange(folded.cells) if folded.places is None else folded.places.numpy()
         )

@@ -75,6 +75,18 @@ def test_outputs_are_close_to_pytorch(config, changes):
     np.testing.assert_allclose(found.wins.softmax(1), expected.wins.softmax(1), atol=0.02)
 
 
+@pytest.mark.parametrize("channels", [20, 40, 72])
+def test_width_may_be_unaligned_without_avx512(channels, monkeypatch):
+    """One of these CPUs' tiles has 24 channels, and 8-bit products come in groups of 16."""
+    network = randomized_network(HEX8, channels=channels)
+    planes = torch.as_tensor(random_planes(network, 3))
+    monkeypatch.setattr(torch.backends.cpu, "get_cpu_capability", lambda: "AVX2")
+    found = FusedNetwork(fold_batch_norm(network), quantized=True)(planes).policy
+    with torch.inference_mode():
+        expected = network(planes).policy
+    assert (found - expected).norm() < 0.03 * expected.norm()
+
+
 def test_values_have_the_same_bits_on_every_cpu():
     """A fused multiply-add, or a sum in an order that depends on the vectors, would change them."""
     _, network = load_weights(ladder.MODEL_PATH, HEX8, ladder.MODEL_SHA256)
