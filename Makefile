@@ -1,6 +1,7 @@
 # `make up` starts a node, `make test` runs the quick tests, and `make check` runs all checks.
 
-PYTHON ?= python3
+# The version in .python-version if it is installed, because the tests cannot use a newer one.
+PYTHON ?= $(firstword $(shell command -v "python$$(cat .python-version)") python3)
 VENV := .venv
 BIN := $(VENV)/bin
 ARGS ?=
@@ -96,11 +97,12 @@ check: lint test test-extended  ## run all checks that a change must pass
 # The target is pip, because a failed or interrupted `venv` has already created bin/python.
 $(VENV)/bin/pip:
 	@$(PYTHON) -m tools.select_software python || \
-	    { echo "Or choose an installed Python: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 2; }
+	    { echo "Or choose an installed Python: make PYTHON=/path/to/python3.14 $(MAKECMDGOALS)" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV) || { rm -f $(BIN)/python*; exit 2; }
 
 # --no-compile saves about a minute; Python compiles each module on first import instead.
 $(VENV)/.runtime: $(VENV)/bin/pip pyproject.toml constraints.txt
+	@$(BIN)/python -m tools.select_software python
 	$(BIN)/python -m pip install --quiet --no-compile --disable-pip-version-check -c constraints.txt -e . $(TORCH)
 	@touch $@
 

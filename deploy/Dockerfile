@@ -1,14 +1,14 @@
 # Build from the repository's root. See docs/guides/kubernetes.md.
 #
 #   docker build -f deploy/Dockerfile -t ringrift .
-#   docker build -f deploy/Dockerfile -t ringrift:cuda --build-arg TORCH=cu130 .
+#   docker build -f deploy/Dockerfile -t ringrift:cuda --build-arg TORCH=cu132 .
 
-# Any image with Python 3.11.1 to 3.14 and its venv module. PyTorch's CUDA builds bring their own
+# Any image with Python 3.14 and its venv module. PyTorch's CUDA builds bring their own
 # CUDA libraries, and the container runtime provides the driver.
-ARG BASE=docker.io/library/python:3.11-slim-bookworm
+ARG BASE=docker.io/library/python:3.14-slim-trixie
 FROM $BASE
 
-# The PyTorch build: cpu, cu130, cu129 or cu126. docs/guides/gpu.md lists their drivers and GPUs.
+# The PyTorch build: cpu, cu132, cu129 or cu126. docs/guides/gpu.md lists their drivers and GPUs.
 ARG TORCH=cpu
 # pip reads these, to install from a mirror or from a directory of wheels.
 ARG TORCH_INDEX_URL=https://download.pytorch.org/whl/$TORCH

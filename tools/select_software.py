@@ -4,6 +4,8 @@ python -m tools.select_software python   # exit 2 unless this Python is supporte
 python -m tools.select_software torch    # print the arguments that select the PyTorch build
 """
 
+from __future__ import annotations
+
 import os
 import platform
 import shutil
@@ -20,7 +22,7 @@ CONSTRAINTS = Path(__file__).parents[1] / "constraints.txt"
 
 
 def find_installed_torch() -> str | None:
-    """Return the installed PyTorch's version, such as 2.13.0+cpu."""
+    """Return the installed PyTorch's version, such as 2.16.0+cpu."""
     with suppress(metadata.PackageNotFoundError):
         return metadata.version("torch")
     return None
@@ -52,8 +54,9 @@ def main(topic: str) -> int:
     if software.obstacle is not None:
         print(f"Warning: {software.obstacle}.", file=sys.stderr)
     if software.build != builds.DEFAULT:
-        version = builds.find_torch_version(CONSTRAINTS.read_text(encoding="utf-8"))
-        assert version is not None
+        newest = builds.find_torch_version(CONSTRAINTS.read_text(encoding="utf-8"))
+        assert newest is not None
+        version = builds.choose_torch_version(software.build, newest)
         # pip asks an extra index for every package, which takes minutes if it is unreachable.
         if find_installed_torch() != f"{version}+{software.build}":
             print(*builds.list_pip_arguments(software.build, version))

@@ -18,7 +18,6 @@ jobs:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        python: ["3.11", "3.14"] # the ends of requires-python in pyproject.toml
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
@@ -27,5 +26,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: .ci/run

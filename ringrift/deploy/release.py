@@ -12,6 +12,7 @@ import zipfile
 import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from email.parser import HeaderParser
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +43,7 @@ class Release:
         build: The build ID that its nodes report.
         filename: The wheel's standard file name.
         content: The wheel.
-        python: The Python version that it needs, or None if it is portable.
+        python: A specifier of the Python versions that it needs, or None if it has none.
         newest_format: The newest state format that it supports, or None if unknown.
         min_working_format: The oldest state format in which it runs jobs.
         torch: The PyTorch version that it pins, or None if unknown.
@@ -175,18 +176,23 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
         )
     commit = re.fullmatch(r"[0-9a-z.]{1,50}", read(f"ringrift/{COMMIT_FILE}").strip())
     build = f"{metadata[1]}+{commit[0] if commit else 'unknown'}"
-    python = re.match(r"cp3(\d+)-", tag[1])
     formats = "".join(map(read, FORMATS))
     return Release(
         name=f"{build}-{hashlib.sha256(content).hexdigest()[:6]}",
         build=build,
         filename=f"ringrift-{metadata[1]}-{tag[1]}.whl",
         content=content,
-        python=f"3.{python[1]}" if python else None,
+        python=_find_python_specifier(tag[1], read(metadata[0].replace("/WHEEL", "/METADATA"))),
         newest_format=parse_format(formats, "NEWEST"),
         min_working_format=parse_format(formats, "MIN_WORKING_FORMAT") or 1,
         torch=find_torch_version(read(CONSTRAINTS)),
     )
+
+
+def _find_python_specifier(tag: str, metadata: str) -> str | None:
+    if compiled := re.match(r"cp3(\d+)-", tag):
+        return f"==3.{compiled[1]}.*"
+    return HeaderParser().parsestr(metadata)["Requires-Python"]
 
 
 def _run(description: str, command: Sequence[str]) -> str:

@@ -89,7 +89,7 @@ CHECKS = (
         "python",
         "python",
         "version",
-        "Python is version 3.11.1 to 3.14.",
+        "Python is version 3.14 or 3.15.",
         lambda _: machine.check_python(),
     ),
     CheckSpec(

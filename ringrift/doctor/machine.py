@@ -244,7 +244,9 @@ def _suggest_torch_build(version: str, machine: builds.Machine) -> str:
     software = builds.choose_software(machine)
     if software.obstacle is not None:
         return software.obstacle
-    release = version.split("+")[0]
+    if not software.python.includes(sys.version_info[:2]):
+        return f"PyTorch's {software.build} build needs Python {software.python}: {builds.PYTHON_FIX}"
+    release = builds.choose_torch_version(software.build, version.split("+")[0])
     if find_spec("pip") is not None:
         install = [sys.executable, "-m", "pip", "install", "-i", PYPI, "--force-reinstall"]
         return shlex.join([*install, *builds.list_pip_arguments(software.build, release)])

@@ -61,13 +61,13 @@ class Host:
         self.patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=size * 10**9))
 
     def check(self, release=RELEASE, filename=FILENAME):
-        return software.check_host(self.layout, release, filename, "2.13.0")
+        return software.check_host(self.layout, release, filename, "2.16.0")
 
     def install(self):
         """Install the release, and return the result and uv's command lines."""
         wheel = BytesIO()
         with zipfile.ZipFile(wheel, "w") as archive:
-            archive.writestr(releases.CONSTRAINTS, "torch==2.13.0\n")
+            archive.writestr(releases.CONSTRAINTS, "torch>=2.13.0,<=2.16.0\n")
         self.log.write_text("")
         content = base64.b64encode(wheel.getvalue()).decode()
         result = releases.install(
@@ -93,7 +93,7 @@ def host(tmp_path, monkeypatch):
 
 def test_host_without_a_gpu_gets_the_cpu_build_and_keeps_it(host):
     _, commands = host.install()
-    assert "--python >=3.11.1,<3.15" in commands and "--torch-backend=cpu" in commands
+    assert "--python >=3.14,<3.16" in commands and "--torch-backend=cpu" in commands
     assert json.loads((host.directory / "complete").read_text()) == {"torch": "cpu"}
     host.layout.install_env["UV_OFFLINE"] = "1"
     assert host.install() == ({"build": "cpu", "warning": None}, "")
@@ -140,7 +140,7 @@ def test_failed_replacement_keeps_the_release(host, name, value):
 
 
 def test_build_of_an_earlier_installation_is_read_from_its_files(host):
-    (host.directory / "lib/python3.11/site-packages/torch-2.13.0+cu126.dist-info").mkdir(
+    (host.directory / "lib/python3.14/site-packages/torch-2.13.0+cu126.dist-info").mkdir(
         parents=True
     )
     (host.directory / "complete").touch()
@@ -160,7 +160,7 @@ def test_self_test_fails_if_the_gpu_would_be_unused(host):
 def test_check_reports_tags_disk_and_driver_without_changing_the_host(host):
     host.set_free_gb(3)
     assert host.check()["refusal"] is None
-    assert "pip wheel" in host.check(filename="ringrift-1-cp311-cp311-linux_s390x.whl")["refusal"]
+    assert "pip wheel" in host.check(filename="ringrift-1-cp314-cp314-linux_s390x.whl")["refusal"]
     host.set_gpus(1)
     assert "3.0 GB is free" in host.check()["obstacle"]
     host.set_gpus(1, "470.1")
@@ -171,8 +171,8 @@ def test_check_reports_tags_disk_and_driver_without_changing_the_host(host):
 def test_upgrade_needs_little_space_if_uv_links_pytorch(host, tmp_path):
     host.install()
     host.set_free_gb(1)
-    packages = host.directory / "lib/python3.11/site-packages"
-    for name in ("torch", "torch-2.13.0+cpu.dist-info"):
+    packages = host.directory / "lib/python3.14/site-packages"
+    for name in ("torch", "torch-2.16.0+cpu.dist-info"):
         (packages / name).mkdir(parents=True)
     (packages / "torch/__init__.py").touch()
     assert "GB is free" in host.check("two")["obstacle"]

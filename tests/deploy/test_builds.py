@@ -36,7 +36,16 @@ def linux(driver, *capabilities, architecture="x86_64"):
     ],
 )
 def test_build_suits_the_driver_and_every_gpu(host, build):
-    assert choose_software(host, cpu_index_reachable=True) == (PYTHON_RANGE, build, None)
+    assert choose_software(host, cpu_index_reachable=True) == (build, None)
+
+
+def test_old_driver_gets_a_pytorch_and_python_that_have_a_cuda_12_build():
+    software = choose_software(linux(570, H100))
+    assert software.python.includes((3, 14, 8)) and not software.python.includes((3, 15, 0))
+    constraints = (ROOT / "constraints.txt").read_text()
+    newest = builds.find_torch_version(constraints)
+    assert f"torch>={builds.choose_torch_version(software.build, newest)},<={newest}" in constraints
+    assert builds.choose_torch_version("cpu", newest) == newest != builds.CUDA_12_TORCH
 
 
 @pytest.mark.parametrize(
@@ -56,7 +65,8 @@ def test_unsupported_machine_has_an_obstacle(host, obstacle):
 def test_tables_match_the_pinned_pytorch():
     from torch.cuda import PYTORCH_RELEASES_CODE_CC
 
-    for build in builds._CUDA_BUILDS:
+    # PyTorch's table omits CUDA 12.9, whose last build is older.
+    for build in (it for it in builds._CUDA_BUILDS if it.name != "cu129"):
         for architecture, codes in PYTORCH_RELEASES_CODE_CC[build.cuda].items():
             assert divmod(min(codes), 10) == build.min_capabilities[architecture]
             assert max(codes) // 10 == build.max_major_capability
@@ -64,7 +74,7 @@ def test_tables_match_the_pinned_pytorch():
 
 def test_package_requires_the_same_python():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["requires-python"] == PYTHON_RANGE.specifier == ">=3.11.1,<3.15"
+    assert project["requires-python"] == PYTHON_RANGE.specifier
 
 
 def test_image_searches_the_driver_directories_of_gke():
@@ -76,10 +86,10 @@ def test_image_searches_the_driver_directories_of_gke():
     ("tag", "fits"),
     [
         ("py3-none-any", True),
-        ("cp311-cp311-linux_aarch64", True),
-        ("cp311-cp311-linux_x86_64", False),
-        ("cp311-cp311-macosx_14_0_arm64", False),
-        ("cp315-cp315-linux_aarch64", False),
+        ("cp314-cp314-linux_aarch64", True),
+        ("cp314-cp314-linux_x86_64", False),
+        ("cp314-cp314-macosx_14_0_arm64", False),
+        ("cp311-cp311-linux_aarch64", False),
     ],
 )
 def test_wheel_tags_are_compared_with_the_host(tag, fits):
@@ -120,7 +130,7 @@ def test_offline_makefile_needs_another_index_only_for_a_gpu(gpus, expected):
     assert output.strip().removeprefix(f"--extra-index-url {builds.INDEX_URL}") == expected
 
 
-INSTALLED = {"CUDA build": "2.13.0", "CPU build": "2.13.0+cpu", "old CPU build": "2.9.1+cpu"}
+INSTALLED = {"CUDA build": "2.16.0", "CPU build": "2.16.0+cpu", "old CPU build": "2.9.1+cpu"}
 
 
 @pytest.mark.parametrize("case", ["laptop", "login node", "offline", *INSTALLED])

@@ -13,11 +13,11 @@ from tests.support.deploy.fake_fleet import make_wheel
 
 def test_renamed_wheel_is_identified_by_its_content(tmp_path: Path) -> None:
     path = tmp_path / "ringrift (1).whl"
-    path.write_bytes(make_wheel("1a2b3c4.dirty", 12, "cp311-cp311-linux_x86_64"))
+    path.write_bytes(make_wheel("1a2b3c4.dirty", 12, "cp314-cp314-linux_x86_64"))
     release = load_release(str(path))
     assert (release.build, release.newest_format) == ("0.2.0+1a2b3c4.dirty", 12)
-    assert release.filename == "ringrift-0.2.0-cp311-cp311-linux_x86_64.whl"
-    assert release.python == "3.11"
+    assert release.filename == "ringrift-0.2.0-cp314-cp314-linux_x86_64.whl"
+    assert release.python == "==3.14.*"
     assert RELEASE_NAME.fullmatch(release.name)
 
 

@@ -135,7 +135,7 @@ def container_has_little_shared_memory(site: Site) -> None:
     site.patch.setattr(gpu, "MIN_SHARED_MEMORY_BYTES", 1 << 60)
 
 
-@fault("python", "failed", "3.11.1 to 3.14")
+@fault("python", "failed", "3.14 to 3.15")
 def python_is_too_old(site: Site) -> None:
     site.patch.setattr(machine, "sys", SimpleNamespace(version_info=(3, 10, 2)))
 

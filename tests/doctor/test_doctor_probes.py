@@ -55,8 +55,8 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     ),
     (partial(check_packages, stub(["a==1.0"]), stub("1.1")), "failed", "a is 1.1, expected 1.0"),
     (partial(check_packages, stub(["a[x]>=1"]), stub(None)), "failed", "a is missing"),
-    (partial(check_python, stub((3, 11, 0))), "failed", "3.11.1"),
-    (partial(check_python, stub((3, 15, 0))), "failed", "3.11.1 to 3.14"),
+    (partial(check_python, stub((3, 13, 9))), "failed", "3.14"),
+    (partial(check_python, stub((3, 16, 0))), "failed", "3.14 to 3.15"),
     (
         partial(check_torch, stub(ScriptError("no kernel image")), lambda: [1], lambda: RTX_5090),
         "failed",

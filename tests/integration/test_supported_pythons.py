@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.integration.wheels import ROOT, read_uv
 
-VERSIONS = ("3.11", "3.12", "3.13", "3.14")
+VERSIONS = ("3.14", "3.15")
 PLATFORMS = ("x86_64-manylinux_2_28", "aarch64-manylinux_2_28", "aarch64-apple-darwin")
 
 

@@ -18,7 +18,7 @@ def test_environment_is_created_again_after_venv_has_failed(tmp_path):
     python = tmp_path / "python"
     python.write_text(PYTHON)
     python.chmod(0o755)
-    for name in ("pyproject.toml", "constraints.txt"):
+    for name in ("pyproject.toml", "constraints.txt", ".python-version"):
         (tmp_path / name).touch()
 
     def make() -> int:

@@ -1,7 +1,7 @@
 """Choose the Python versions and the PyTorch build for a machine. This module performs no I/O.
 
 `ringrift fleet`, the Makefile and `ringrift doctor` all use `choose_software`. The tables describe
-the PyTorch version in constraints.txt, and must be reviewed when that changes.
+the PyTorch versions in constraints.txt, and must be reviewed when those change.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ INDEX_URL: Final = "https://download.pytorch.org/whl"
 class PythonRange(NamedTuple):
     """The Python versions from `oldest` to `newest`, inclusive."""
 
-    oldest: tuple[int, int, int]
+    oldest: tuple[int, int]
     newest: tuple[int, int]
 
     def includes(self, version: tuple[int, ...]) -> bool:
-        """Return whether a version is in the range. Without a patch number, any patch counts."""
-        return self.oldest[: len(version)] <= version and version[:2] <= self.newest
+        """Return whether a version is in the range."""
+        return self.oldest <= version[:2] <= self.newest
 
     @property
     def specifier(self) -> str:
@@ -32,17 +32,19 @@ class PythonRange(NamedTuple):
         return f">={_format(self.oldest)},<{self.newest[0]}.{self.newest[1] + 1}"
 
     def __str__(self) -> str:
+        if self.oldest == self.newest:
+            return _format(self.oldest)
         return f"{_format(self.oldest)} to {_format(self.newest)}"
 
 
-PYTHON_RANGE: Final = PythonRange((3, 11, 1), (3, 14))
-"""PyTorch has no wheels for newer versions, and its optimizers fail on Ubuntu 22.04's 3.11.0rc1.
-
-pip and uv treat that release candidate as 3.11.0, so only a patch number can exclude it.
-"""
+PYTHON_RANGE: Final = PythonRange((3, 14), (3, 15))
+CUDA_12_TORCH: Final = "2.13.0"
+"""Current releases need CUDA 13, but the driver of a rented container cannot be updated."""
+CUDA_12_PYTHON_RANGE: Final = PythonRange((3, 14), (3, 14))
+"""`CUDA_12_TORCH` has no wheels for newer versions."""
 PYTHON_FIX: Final = (
-    "install uv (https://docs.astral.sh/uv/), and run: uv python install 3.12 && "
-    'make clean up PYTHON="$(uv python find --system 3.12)"'
+    "install uv (https://docs.astral.sh/uv/), and run: uv python install 3.14 && "
+    'make clean up PYTHON="$(uv python find --system 3.14)"'
 )
 
 
@@ -66,14 +68,17 @@ class Software(NamedTuple):
     """What to install.
 
     Attributes:
-        python: The Python versions.
         build: The PyTorch build: `DEFAULT`, or the name of its index, such as `cu126`.
         obstacle: Why no build suits the machine, and the fix. `build` is then `DEFAULT`.
     """
 
-    python: PythonRange
     build: str
     obstacle: str | None = None
+
+    @property
+    def python(self) -> PythonRange:
+        """The Python versions for which the build has wheels."""
+        return CUDA_12_PYTHON_RANGE if _uses_cuda_12(self.build) else PYTHON_RANGE
 
 
 class _CudaBuild(NamedTuple):
@@ -86,7 +91,7 @@ class _CudaBuild(NamedTuple):
 
 # From PYTORCH_RELEASES_CODE_CC in torch/cuda/__init__.py, in order of preference.
 _CUDA_BUILDS: Final = (
-    _CudaBuild(DEFAULT, "13.0", 580, {"x86_64": (7, 5), "aarch64": (8, 0)}, 12),
+    _CudaBuild(DEFAULT, "13.2", 580, {"x86_64": (7, 5), "aarch64": (8, 0)}, 12),
     _CudaBuild("cu126", "12.6", 525, {"x86_64": (5, 0), "aarch64": (8, 0)}, 9),
     _CudaBuild("cu129", "12.9", 525, {"x86_64": (7, 5), "aarch64": (8, 0)}, 12),
 )
@@ -105,9 +110,9 @@ def choose_software(machine: Machine, *, cpu_index_reachable: bool = False) -> S
             "x86_64 or aarch64, or a Mac with Apple silicon"
         )
     if machine.system != "linux":
-        return Software(PYTHON_RANGE, DEFAULT)
+        return Software(DEFAULT)
     if not machine.capabilities:
-        return Software(PYTHON_RANGE, CPU if cpu_index_reachable else DEFAULT)
+        return Software(CPU if cpu_index_reachable else DEFAULT)
     if machine.driver is None:
         return _refuse(f"the machine has an NVIDIA GPU, but `nvidia-smi` lists none; {DRIVER_FIX}")
     known = sorted({each for each in machine.capabilities if each is not None})
@@ -123,7 +128,7 @@ def choose_software(machine: Machine, *, cpu_index_reachable: bool = False) -> S
         )
     for build in suitable:
         if machine.driver >= build.min_driver:
-            return Software(PYTHON_RANGE, build.name)
+            return Software(build.name)
     needed = min(build.min_driver for build in suitable)
     return _refuse(f"driver {machine.driver} is older than {needed}; {DRIVER_FIX}")
 
@@ -135,9 +140,14 @@ def find_min_driver(cuda: str) -> int | None:
 
 
 def find_torch_version(constraints: str) -> str | None:
-    """Return the PyTorch version that the text of a constraints file pins."""
-    match = re.search(r"^torch==([\w.]+)", constraints, re.MULTILINE)
+    """Return the newest PyTorch version that the text of a constraints file allows."""
+    match = re.search(r"^torch\S*[<=]=([\w.]+)", constraints, re.MULTILINE)
     return match[1] if match else None
+
+
+def choose_torch_version(build: str, preferred: str) -> str:
+    """Return the PyTorch version to install a build of."""
+    return CUDA_12_TORCH if _uses_cuda_12(build) else preferred
 
 
 def list_pip_arguments(build: str, version: str) -> list[str]:
@@ -153,11 +163,15 @@ def find_tag_mismatch(filename: str, machine: Machine, python: PythonRange) -> s
     system = "macosx" if machine.system == "darwin" else machine.system
     minor = interpreter.removeprefix("cp3")
     if minor.isdecimal() and not python.includes((3, int(minor))):
-        return f"the wheel needs Python 3.{minor}, but PyTorch supports {python}"
+        return f"the wheel needs Python 3.{minor}, but this host needs {python}"
     for tag in platforms.split("."):
         if tag == "any" or (system in tag and tag.endswith(f"_{machine.architecture}")):
             return None
     return f"the wheel is for {platforms}, but the host is {system}_{machine.architecture}"
+
+
+def _uses_cuda_12(build: str) -> bool:
+    return build.startswith("cu12")
 
 
 def _has_kernels(build: _CudaBuild, architecture: str, capability: tuple[int, int]) -> bool:
@@ -166,7 +180,7 @@ def _has_kernels(build: _CudaBuild, architecture: str, capability: tuple[int, in
 
 
 def _refuse(obstacle: str) -> Software:
-    return Software(PYTHON_RANGE, DEFAULT, obstacle)
+    return Software(DEFAULT, obstacle)
 
 
 def _format(version: tuple[int, ...]) -> str:

@@ -58,7 +58,7 @@ def install(
         release: The release's name.
         filename: The wheel's file name.
         content: The wheel, in base64.
-        python: The Python version that the wheel needs, or None for any supported version.
+        python: A specifier of the Python versions that the wheel needs, or None if it has none.
         before_replace: Called before an installation with another PyTorch build is replaced.
 
     Returns:
@@ -70,7 +70,8 @@ def install(
         raise AgentError(wanted.obstacle)
     if installed == wanted.build:
         return {"build": installed, "warning": None}
-    wheel = _Wheel(filename, base64.b64decode(content), python or wanted.python.specifier)
+    versions = ",".join(filter(None, (python, wanted.python.specifier)))
+    wheel = _Wheel(filename, base64.b64decode(content), versions)
     ownership.require_free_names(layout)
     _discard_releases(layout.rebuilt)
     if installed is not None:
@@ -184,9 +185,12 @@ def _select_build(layout: Layout, build: str, version: str | None) -> list[str]:
     """Return uv's arguments for a PyTorch build. uv reads the operator's own choice itself."""
     if build == builds.DEFAULT or software.get_requested_build(layout):
         return []
-    if version is None or software.is_reachable(layout, build):
+    if version is None:
         return [f"--torch-backend={build}"]
-    return [f"torch=={version}+{build}"]  # A mirror or a directory of wheels may have it.
+    requirement = f"torch=={builds.choose_torch_version(build, version)}"
+    if software.is_reachable(layout, build):
+        return [f"--torch-backend={build}", requirement]
+    return [f"{requirement}+{build}"]  # A mirror or a directory of wheels may have it.
 
 
 def _rebuild(

@@ -58,12 +58,12 @@ def select_software(layout: Layout, release: str) -> Software:
     software = builds.choose_software(machine)
     if requested := get_requested_build(layout):
         # The operator may know better, as with CUDA's compatibility package. `check_gpus` decides.
-        return Software(software.python, requested)
+        return Software(requested)
     if machine.capabilities or software.obstacle:
         return software
     # Every build computes on a CPU, so an index that flaps must not cause reinstallations.
     if installed := read_build(layout.releases / release):
-        return Software(software.python, installed)
+        return Software(installed)
     return builds.choose_software(machine, cpu_index_reachable=is_reachable(layout, builds.CPU))
 
 
@@ -131,7 +131,8 @@ def check_host(
 def find_disk_shortage(layout: Layout, build: str, torch: str | None) -> str | None:
     """Return why a new release with a PyTorch build would not fit, or None."""
     needed = CPU_INSTALL_BYTES if build == builds.CPU else CUDA_INSTALL_BYTES
-    if any(_shares_torch(directory, build, torch) for directory in layout.releases.glob("*")):
+    version = torch and builds.choose_torch_version(build, torch)
+    if any(_shares_torch(directory, build, version) for directory in layout.releases.glob("*")):
         needed = LINKED_INSTALL_BYTES
     env = _get_install_env(layout)
     cache = env.get("UV_CACHE_DIR") or f"{env.get('XDG_CACHE_HOME') or '~/.cache'}/uv"

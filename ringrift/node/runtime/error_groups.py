@@ -1,8 +1,4 @@
-"""Unwrap the exception groups that nurseries raise.
-
-Do not raise inside `except*` for this. Before Python 3.11.4, which includes Debian 12's Python, the
-new exception is wrapped in another group, so the caller's `except` clause does not match it.
-"""
+"""Unwrap the exception groups that nurseries raise."""
 
 from collections.abc import Generator
 from contextlib import contextmanager

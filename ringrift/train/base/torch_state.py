@@ -23,7 +23,7 @@ def default_torch_modes() -> Generator[None]:
     """Suspend the calling thread's default device, autocast and inference mode."""
     # Overrides slow down every operator, so each is applied only if it is needed.
     with ExitStack() as stack:
-        if not torch.empty(0).is_cpu:  # `get_default_device` can fail in PyTorch 2.9.
+        if not torch.empty(0).is_cpu:
             stack.enter_context(torch.device("cpu"))
         for device in ("cpu", "cuda", "mps"):
             if torch.is_autocast_enabled(device):

@@ -9,7 +9,6 @@ weights and optimizer state are saved in a separate file for the next training j
 """
 
 import copy
-import inspect
 import math
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -321,7 +320,7 @@ class Learner:
             return
         if self._parallel is None:
             # All ranks load the same weights, and `GroupBatchNorm` keeps the buffers equal.
-            self._parallel = _wrap_without_sync(self.network)
+            self._parallel = DistributedDataParallel(self.network, forward_sync_buffers=False, init_sync=False)
         with nullcontext() if is_last else self._parallel.no_sync():
             yield self._parallel
 
@@ -411,13 +410,6 @@ class Learner:
         if self._precision == "bfloat16":
             return torch.autocast(self.group.device.type, torch.bfloat16)
         return nullcontext()
-
-
-def _wrap_without_sync(network: Network) -> DistributedDataParallel:
-    # PyTorch 2.13 renamed this parameter, and warns about its old name.
-    if "forward_sync_buffers" in inspect.signature(DistributedDataParallel).parameters:
-        return DistributedDataParallel(network, forward_sync_buffers=False, init_sync=False)
-    return DistributedDataParallel(network, broadcast_buffers=False, init_sync=False)
 
 
 def _predict_targets(model: nn.Module, batch: Batch) -> Outputs:

@@ -16,10 +16,6 @@ RELEASES = {
 
 
 def extract_fixture(archive_path: Path, directory: Path) -> None:
-    """Extract an archive's files. Python before 3.11.4 has no safe `extractall`."""
+    """Extract an archive's files."""
     with tarfile.open(archive_path) as archive:
-        for member in archive:
-            if member.isfile():
-                path = directory / member.name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(archive.extractfile(member).read())
+        archive.extractall(directory, [member for member in archive if member.isfile()])
