@@ -64,7 +64,7 @@ async def proxy_connection(target: int, loss: float, client: trio.SocketStream) 
 
             nursery.start_soon(forward_then_close, client, upstream)
             nursery.start_soon(forward_then_close, upstream, client)
-    except* (trio.BrokenResourceError, OSError):
+    except* trio.BrokenResourceError, OSError:
         pass
 
 

@@ -121,7 +121,7 @@ class Analyst:
             response = connection.getresponse()
             response.read()
             self._results.evaluation_statuses.append(response.status)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._results.evaluation_statuses.append(0)
             connection.close()
         self._idle.append(connection)

@@ -14,7 +14,6 @@ import hashlib
 import sys
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from ringrift.cluster.state.audit import MAX_LINES, AuditLine
 from ringrift.cluster.state.commands import SetConfigMode, encode_command
@@ -37,8 +36,6 @@ from ringrift.cluster.state.work import (
     TrainingOutcome,
 )
 from ringrift.wire.raft import Entry
-
-T = TypeVar("T")
 
 CLUSTER_ID = "ab" * 16
 CONFIGS = [f"{b}_{n}p" for b in ("hex8", "square8", "square19", "hexagonal") for n in (2, 3, 4)]
@@ -194,7 +191,7 @@ class Stopwatch:
         self.longest: dict[str, float] = {}
         self.total: dict[str, float] = {}
 
-    def __call__(self, name: str, function: Callable[[], T]) -> T:
+    def __call__[T](self, name: str, function: Callable[[], T]) -> T:
         start = time.thread_time()
         result = function()
         elapsed = time.thread_time() - start

@@ -222,7 +222,7 @@ class ControlServer:
                 targets = [other for other in voter.voters if other != self._config.name]
                 try:
                     done = await voter.transfer_leadership(random.choice(targets))
-                except (NotLeaderError, ChangeRefusedError):
+                except NotLeaderError, ChangeRefusedError:
                     done = False
                 return {"done": done, "ms": 1000 * (time.perf_counter() - started)}
 

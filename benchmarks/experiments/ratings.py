@@ -104,7 +104,7 @@ class Run:
     def champion(self) -> str:
         return self.state.configs.rows[self.config].champion or ""
 
-    def run(self, promotions: int = PROMOTIONS) -> "Run":
+    def run(self, promotions: int = PROMOTIONS) -> Run:
         """Train and evaluate models until the given number of promotions."""
         while len(self.state.models.with_verdict(self.config, "promoted")) < promotions:
             self.train()

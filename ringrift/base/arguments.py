@@ -9,17 +9,16 @@ import inspect
 import operator
 import os
 import reprlib
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, wraps
 from pathlib import Path
-from types import NoneType, UnionType
-from typing import Any, Final, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from types import NoneType
+from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from ringrift.base.paths import expand_home
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _COLLECTIONS: Final = (tuple, Sequence, Collection, Iterable)
 _DESCRIPTIONS: Final[dict[object, str]] = {
@@ -34,7 +33,7 @@ _DESCRIPTIONS: Final[dict[object, str]] = {
 """The types that are enforced. A parameter of any other type receives what the caller passed."""
 
 
-def convert_arguments(target: F) -> F:
+def convert_arguments[F: Callable[..., Any]](target: F) -> F:
     """Decorate a function, or a class's constructor and public methods.
 
     The decorated functions raise `TypeError` for an argument that cannot be converted.
@@ -53,19 +52,22 @@ def convert_arguments(target: F) -> F:
 
 
 def _wrap(function: Callable[..., Any]) -> Callable[..., Any]:
-    spec = inspect.getfullargspec(inspect.unwrap(function))
-    if not spec.annotations.keys() - {"return"}:
+    # The class of a method is not defined yet, so its annotations cannot all be evaluated.
+    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+    parameters = list(signature.parameters.values())
+    if all(it.annotation is it.empty for it in parameters):
         return function
+    names = [it.name for it in parameters if it.kind < it.VAR_POSITIONAL]
 
     # Controllers call `Config.parse` for every work item, so its usual call must stay cheap.
-    takes_text_first = spec.annotations.get(spec.args[0] if spec.args else "") is str
+    takes_text_first = parameters[0].annotation is str
 
     def call(*args: Any, **kwargs: Any) -> Any:
         if takes_text_first and len(args) == 1 and not kwargs and type(args[0]) is str:
             return function(*args)
         hints = _resolve_hints(function)
         positional = list(args)
-        for index, name in enumerate(spec.args[: len(args)]):
+        for index, name in enumerate(names[: len(args)]):
             if name in hints:
                 positional[index] = _convert(name, args[index], hints[name])
         for name, value in kwargs.items():
@@ -87,7 +89,7 @@ def _resolve_hints(owner: object) -> dict[str, Any]:
 @cache
 def _split_union(hint: Any) -> dict[Any, tuple[Any, ...]]:
     """Return the type arguments of each of a hint's alternatives."""
-    members = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    members = get_args(hint) if get_origin(hint) is Union else (hint,)
     return {get_origin(member) or member: get_args(member) for member in members}
 
 

@@ -2,11 +2,9 @@
 
 import time
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
-
-T = TypeVar("T")
 
 
 class BlockingRunner(Protocol):
@@ -15,7 +13,7 @@ class BlockingRunner(Protocol):
     Cancellation does not interrupt the function, so put steps that must complete in a single call.
     """
 
-    async def __call__(self, function: Callable[[], T], /) -> T: ...
+    async def __call__[T](self, function: Callable[[], T], /) -> T: ...
 
 
 class ThreadRunner:
@@ -24,7 +22,7 @@ class ThreadRunner:
     def __init__(self, limit: int) -> None:
         self._limiter = trio.CapacityLimiter(limit)
 
-    async def __call__(self, function: Callable[[], T], /) -> T:
+    async def __call__[T](self, function: Callable[[], T], /) -> T:
         return await trio.to_thread.run_sync(function, limiter=self._limiter)
 
 

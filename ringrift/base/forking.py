@@ -3,12 +3,10 @@
 import os
 from collections.abc import Callable
 from threading import RLock
-from typing import Generic, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates for itself. A copy or an unpickled instance is empty."""
 
     def __init__(self) -> None:

@@ -11,11 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 import psutil
 
-N = TypeVar("N", int, float)
 ROOT = Path("/")
 MAX_OPEN_FILES = 10_240
 """The maximum that macOS allows, which is enough for a node."""
@@ -193,5 +191,5 @@ def _parse_integer(text: str | None) -> int | None:
     return int(text) if text and text.lstrip("-").isdecimal() else None
 
 
-def _min_or_none(values: Iterable[N | None]) -> N | None:
+def _min_or_none[N: (int, float)](values: Iterable[N | None]) -> N | None:
     return min((value for value in values if value is not None), default=None)

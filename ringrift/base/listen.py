@@ -1,6 +1,6 @@
 """Classify the addresses that the read-only port listens on."""
 
-from ipaddress import ip_address
+from ipaddress import IPv6Address, ip_address
 
 LOOPBACK = "127.0.0.1"
 LOCAL_ADDRESSES = frozenset({LOOPBACK, "::1", f"::ffff:{LOOPBACK}"})
@@ -13,7 +13,7 @@ def is_listen_address(text: str) -> bool:
         address = ip_address(text)
     except ValueError:
         return False
-    is_mapped = address.version == 6 and address.ipv4_mapped is not None
+    is_mapped = isinstance(address, IPv6Address) and address.ipv4_mapped is not None
     return not (address.is_multicast or is_mapped or "%" in text)
 
 

@@ -22,7 +22,7 @@ def is_open_at(descriptor: int, path: Path) -> bool:
     """Return whether `path` still refers to the open file or directory."""
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 

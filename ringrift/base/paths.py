@@ -8,13 +8,11 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar, get_args, get_type_hints
+from typing import Any, get_args, get_type_hints
 
 import msgspec
 
 from ringrift.base.bounded import UnsuitableFileError
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +48,7 @@ def resolve_field(hint: object, text: str, file: Path) -> str:
     return resolve_path(text, file) if _is_path(hint, text) else text
 
 
-def resolve_fields(table: S, file: Path) -> S:
+def resolve_fields[S: msgspec.Struct](table: S, file: Path) -> S:
     """Apply `resolve_field` to a struct that was read from `file`, and to its nested structs."""
     changes: dict[str, Any] = {}
     for name, hint in get_type_hints(type(table), include_extras=True).items():

@@ -2,9 +2,6 @@
 
 import threading
 from collections.abc import Callable, Collection, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 def run_in_threads(tasks: Sequence[Callable[[], None]]) -> None:
@@ -26,7 +23,7 @@ def run_in_threads(tasks: Sequence[Callable[[], None]]) -> None:
         raise errors[0]
 
 
-def run_for_each(
+def run_for_each[T](
     task: Callable[[T], object],
     items: Collection[T],
     max_threads: int,

@@ -87,7 +87,7 @@ def tui(
             asyncio.run(run.attach(client.address, find, readonly=readonly, screen=screen))
 
 
-async def _render_text(address: "Address", screen: ScreenName) -> str:
+async def _render_text(address: Address, screen: ScreenName) -> str:
     from ringrift.client import AsyncClient
     from ringrift.tui.dashboard.run import render_text
 

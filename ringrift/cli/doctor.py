@@ -124,7 +124,7 @@ def _print_catalog(ids: Sequence[str], as_json: bool) -> None:
 
 def _resolve_installation(
     profile: str | None, data: Path | None, url: str | None, port_offset: int
-) -> "Installation":
+) -> Installation:
     """Select a node as other commands do, but accept an unusable directory so it can be checked."""
     from ringrift.client import Remote
     from ringrift.doctor.runner import resolve_installation
@@ -141,7 +141,7 @@ def _resolve_installation(
     return resolve_installation(directory, profile, port_offset, str(address))
 
 
-def _choose_address(addresses: "Sequence[Address]") -> "Address":
+def _choose_address(addresses: Sequence[Address]) -> Address:
     """Return the first address that responds, or else the preferred address. Save nothing."""
     from ringrift.client import AddressError, Client, ClientError
     from ringrift.registry.connection.failover import connect_to_any

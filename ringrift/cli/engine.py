@@ -42,7 +42,7 @@ def verify(
         raise UserError("Expected at least one file of recorded games or test vectors.")
     console = Console()
 
-    def report_progress(report: "Report") -> None:
+    def report_progress(report: Report) -> None:
         counts = f"{plural(report.games, 'game')}, {plural(report.steps, 'step')}"
         console.progress(f"{counts}, {report.differences} differences so far")
 
@@ -60,7 +60,7 @@ def verify(
     raise SystemExit(1 if any(report.differences for report in reports) else 0)
 
 
-def _format_report(report: "Report", seconds: float) -> list[str]:
+def _format_report(report: Report, seconds: float) -> list[str]:
     lines = [f"{report.path}: {report.differences} differences in {seconds:.1f} s"]
     if report.games:
         lines.append(

@@ -58,7 +58,7 @@ class Filters:
     model: GamesModel = None
     newest: Annotated[int | None, number("Only this many of the newest matching games.", 1)] = None
 
-    def select(self, registry: "ModelRegistry") -> "list[SelectedShard]":
+    def select(self, registry: ModelRegistry) -> list[SelectedShard]:
         """Return the shards with the matching games, newest first."""
         from ringrift.registry.games import select_games
 

@@ -112,7 +112,7 @@ def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJs
     print(f"{len(failing)} open, {len(breakers) - len(failing)} closed on {name}")
 
 
-def _fetch_circuits(client: "Client", status: StatusView, node_id: str) -> tuple[CircuitView, ...]:
+def _fetch_circuits(client: Client, status: StatusView, node_id: str) -> tuple[CircuitView, ...]:
     """Return all circuit breakers of a node, or exit with code 1 if they are unknown."""
     if node_id == status.node_id:
         return status.circuits or ()

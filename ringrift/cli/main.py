@@ -49,7 +49,7 @@ def format_version() -> str:
     return f"{build_id()} (state formats 1-{NEWEST})"
 
 
-def build_parser() -> "cyclopts.App":
+def build_parser() -> cyclopts.App:
     """Build the argument parser. A command's module is imported only when the command is used."""
     import cyclopts
 

@@ -79,9 +79,9 @@ def verify(
 
 
 def _format_result(
-    certificate: "Certificate",
-    endorsement: "Endorsement | None",
-    verification: "Verification",
+    certificate: Certificate,
+    endorsement: Endorsement | None,
+    verification: Verification,
     members: Path | None,
 ) -> list[str]:
     from ringrift.present.certification import describe_approvals
@@ -118,7 +118,7 @@ def _format_result(
     return [*format_fields(printed), "", *format_table(header, rows)]
 
 
-def _describe_endorsement(endorsement: "Endorsement | None", verification: "Verification") -> str:
+def _describe_endorsement(endorsement: Endorsement | None, verification: Verification) -> str:
     if endorsement is None:
         return "none, so it cannot be checked against a cluster root"
     if verification.guarantee != "root":
@@ -129,7 +129,7 @@ def _describe_endorsement(endorsement: "Endorsement | None", verification: "Veri
     )
 
 
-def _describe_revocations(verification: "Verification", members: Path | None) -> str:
+def _describe_revocations(verification: Verification, members: Path | None) -> str:
     if members is None:
         return "not checked; use --members"
     if not verification.distrusted:

@@ -166,7 +166,7 @@ def _report_compilation(finished: threading.Event) -> None:
             finished.wait(1.0)
 
 
-def _run_full_screen(session: "Session") -> None:
+def _run_full_screen(session: Session) -> None:
     from ringrift.tui.play.app import run_full_screen
     from ringrift.tui.play.startup import open_builtin
 
@@ -176,7 +176,7 @@ def _run_full_screen(session: "Session") -> None:
     exit_without_cleanup(code)
 
 
-def _run_line_mode(session: "Session") -> None:
+def _run_line_mode(session: Session) -> None:
     from ringrift.base.text import read_input_lines
     from ringrift.tui.play.line_mode import run_line_mode
 

@@ -42,7 +42,7 @@ class RestoreFlags:
     profile: Profile = DEFAULT_PROFILE
     data: DataDirectory = None
 
-    def to_request(self) -> "RestoreRequest":
+    def to_request(self) -> RestoreRequest:
         from ringrift.ops.restore import RestoreRequest
 
         return RestoreRequest(**asdict(self))

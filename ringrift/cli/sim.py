@@ -26,10 +26,10 @@ _DEFAULT_VOTERS, _MAX_VOTERS = 5, 7
 class _Setup(NamedTuple):
     """The options that determine a run, together with its seed."""
 
-    tier: "Tier"
+    tier: Tier
     nodes: int | None
     hours: int
-    hardware: "Hardware | None" = None
+    hardware: Hardware | None = None
 
 
 def sim(
@@ -109,7 +109,7 @@ def sim(
     raise SystemExit(1 if has_failed else 0)
 
 
-def _validate_setup(tier: "Tier", nodes: int | None, hours: int | None) -> _Setup:
+def _validate_setup(tier: Tier, nodes: int | None, hours: int | None) -> _Setup:
     from ringrift.sim.pipeline.plan import DEFAULT_HOURS, VOTERS
 
     if tier == "pipeline":
@@ -142,7 +142,7 @@ def _replay(setup: _Setup, seed: int, *, verbose: bool) -> None:
     raise SystemExit(0 if outcome.violation is None else 1)
 
 
-def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
+def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> Summary:
     from concurrent.futures.process import BrokenProcessPool
 
     from ringrift.sim.runner import Summary, run_seeds
@@ -164,7 +164,7 @@ def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
     return summary
 
 
-def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[str]:
+def _format_summary(summary: Summary, setup: _Setup, seconds: float) -> list[str]:
     size = "" if setup.nodes is None else f" with {setup.nodes} nodes"
     head = (
         f"{summary.seeds} seeds of the {setup.tier} tier{size} in {seconds:.1f} s, "
@@ -188,7 +188,7 @@ def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[s
     return lines
 
 
-def _format_json(summary: "Summary", setup: _Setup, seconds: float) -> str:
+def _format_json(summary: Summary, setup: _Setup, seconds: float) -> str:
     failures = [
         {
             "seed": o.seed,

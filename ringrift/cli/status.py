@@ -61,7 +61,7 @@ def status(
             print_status(client, show_all=show_all)
 
 
-def print_status(client: "Client", *, show_all: bool = False) -> None:
+def print_status(client: Client, *, show_all: bool = False) -> None:
     """Print the cluster's status as plain text that fits the terminal, or in full.
 
     Raises:

@@ -139,7 +139,7 @@ def _interrupt_on_signals() -> Generator[None]:
         stopping = True  # A write to a closed terminal can fail before its SIGHUP arrives.
 
 
-def _watch_node(client: "Client", sentinel: Sentinel | None, profile: str) -> None:
+def _watch_node(client: Client, sentinel: Sentinel | None, profile: str) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
         import asyncio
 

@@ -97,7 +97,7 @@ def show(
     print("\n".join(format_work_detail(detail, build_display_names(status), options)))
 
 
-def _fetch_detail(client: "Client", item_id: int) -> WorkDetailView:
+def _fetch_detail(client: Client, item_id: int) -> WorkDetailView:
     from ringrift.client import RefusedError
 
     try:

@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import httpx
@@ -60,7 +60,6 @@ from ringrift.wire.views import (
 )
 from ringrift.wire.views.curves import CurvePoint, build_curve
 
-T = TypeVar("T")
 _MAX_CACHED_MODEL_QUERIES = 4
 
 
@@ -116,7 +115,7 @@ class AsyncClient:
         session = RemoteSession(address, transport) if isinstance(address, Remote) else None
         return _Connection(http, session, models={})
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -405,7 +404,7 @@ class AsyncClient:
             except STREAM_ENDS:
                 return
 
-    async def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+    async def _call[T](self, method: str, path: str, kind: type[T], **options: Any) -> T:
         async with self._request(method, path, **options) as response:
             return decode_response(await self._read_body(response), kind)
 

@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 import msgspec
@@ -18,8 +18,6 @@ from ringrift.wire.proxy import Proxy
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
 _RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
-
-T = TypeVar("T")
 
 
 def request_join(token: Token, request: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
@@ -65,7 +63,7 @@ def request_renewal(remote: Remote, places: Sequence[Place], request: RenewReque
     )
 
 
-def post_with_failover(
+def post_with_failover[T](
     context: ssl.SSLContext,
     urls: Sequence[str],
     path: str,

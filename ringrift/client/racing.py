@@ -4,7 +4,7 @@ import ssl
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from typing import Final, TypeVar
+from typing import Final
 
 import httpx
 
@@ -14,11 +14,8 @@ STAGGER_S: Final = 1.0
 """An address's head start. It covers a whole HTTPS request between continents."""
 PROBE_TIMEOUT_S: Final = 3.0
 
-A = TypeVar("A")
-T = TypeVar("T")
 
-
-def race(addresses: Sequence[A], attempt: Callable[[A], T | None]) -> T | None:
+def race[A, T](addresses: Sequence[A], attempt: Callable[[A], T | None]) -> T | None:
     """Return the first result that is not None, or raise the first exception.
 
     Each attempt starts when another has failed, or `STAGGER_S` after the previous attempt. The

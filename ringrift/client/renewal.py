@@ -45,7 +45,7 @@ def renew_if_due(remote: Remote, warn: Callable[[str], None], *, eager: bool = T
     now = dt.datetime.now(dt.UTC)
     try:
         certificate = read_certificate(remote.data)
-    except (OSError, certificates.CertificateError):
+    except OSError, certificates.CertificateError:
         return  # The client reports unusable credentials when it connects.
     if certificates.has_expired(certificate, now):
         raise CredentialsError(

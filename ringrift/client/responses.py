@@ -1,7 +1,7 @@
 """Decode and verify a node's responses, within size limits."""
 
 import hashlib
-from typing import Final, TypeVar
+from typing import Final
 
 import httpx
 import msgspec
@@ -21,8 +21,6 @@ MAX_FILE_BYTES: Final = 1 << 30
 MAX_EVENT_BYTES: Final = 64 << 10
 NOT_MODIFIED = 304
 _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-
-T = TypeVar("T")
 
 
 class EventParser:
@@ -78,7 +76,7 @@ def append_limited(body: bytearray, chunk: bytes) -> None:
         )
 
 
-def decode_response(body: bytes | bytearray, kind: type[T]) -> T:
+def decode_response[T](body: bytes | bytearray, kind: type[T]) -> T:
     """Decode a response, removing control characters from text that may be displayed."""
     if kind not in (
         JoinReply,

@@ -5,7 +5,7 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import httpx
@@ -60,7 +60,6 @@ from ringrift.wire.views import (
 )
 from ringrift.wire.views.curves import CurvePoint, build_curve
 
-T = TypeVar("T")
 _MAX_CACHED_MODEL_QUERIES = 4
 
 
@@ -115,7 +114,7 @@ class Client:
         session = RemoteSession(address, transport) if isinstance(address, Remote) else None
         return _Connection(http, session, models={})
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -401,7 +400,7 @@ class Client:
             except STREAM_ENDS:
                 return
 
-    def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+    def _call[T](self, method: str, path: str, kind: type[T], **options: Any) -> T:
         with self._request(method, path, **options) as response:
             return decode_response(self._read_body(response), kind)
 

@@ -4,7 +4,7 @@ import ssl
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import httpx
 
@@ -19,8 +19,6 @@ DOWNLOAD_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=300.0)  # The node may h
 HEADERS = {"accept-encoding": "identity"}  # Compression would defeat the size limit.
 STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
-
-T = TypeVar("T")
 
 
 def build_client_options(address: Address) -> dict[str, Any]:
@@ -52,7 +50,7 @@ def _build_transport_options(address: Address) -> dict[str, Any]:
     return {"trust_env": False}
 
 
-async def run_in_thread(function: Callable[[], T]) -> T:
+async def run_in_thread[T](function: Callable[[], T]) -> T:
     """Run a blocking function under trio or asyncio."""
     import asyncio
 
@@ -78,7 +76,7 @@ def check_event_loop(previous: object) -> object:
     return current
 
 
-def run_inline(function: Callable[[], T]) -> T:
+def run_inline[T](function: Callable[[], T]) -> T:
     """Run a blocking function. This replaces `run_in_thread` in the synchronous client."""
     return function()
 

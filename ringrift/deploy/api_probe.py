@@ -34,7 +34,7 @@ def _list_metrics(text: str) -> Records:
     return {line.split()[2]: line for line in lines}
 
 
-def _decode(view: type[Any], summarize: Callable[[Any], Records] = lambda _: {}) -> "_Reader":
+def _decode(view: type[Any], summarize: Callable[[Any], Records] = lambda _: {}) -> _Reader:
     return lambda body: summarize(json_decoder(view).decode(body))
 
 

@@ -36,7 +36,7 @@ def finalize_format(fleet: Fleet) -> int:
     held = sorted((host for host in usable if usable[host].held), key=lambda h: usable[h].votes)
     try:
         raised = _raise_format(fleet, held, status.supported_format)
-    except (FleetError, KeyboardInterrupt):
+    except FleetError, KeyboardInterrupt:
         build = status.build or status.version
         fleet.run_on_any(held, lambda host: fleet.call(host, "hold_format", build=build))
         raise

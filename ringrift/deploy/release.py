@@ -67,7 +67,7 @@ class GitSource:
     ref: str
 
     @staticmethod
-    def parse(text: str) -> "GitSource | None":
+    def parse(text: str) -> GitSource | None:
         """Parse `[git+]URL[@REF]`, or return None if `text` is not a git URL.
 
         Raises:
@@ -151,7 +151,7 @@ def read_release(content: bytes, label: str) -> Release:
             if size > MAX_UNPACKED_BYTES or archive.testzip() is not None:
                 raise zipfile.BadZipFile
             return _describe_wheel(archive, content, label)
-    except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, RuntimeError):
+    except zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, RuntimeError:
         raise RefusedRequestError(
             f"{label} is not a wheel, or is damaged. Build one with `pip wheel --no-deps .`"
         ) from None

@@ -47,5 +47,5 @@ def matches_root(path: Path, roots: Iterable[str]) -> bool:
     try:
         key = certificates.read_key(read_bounded(path, MIB)).public_key()
         return any(certificates.read_root(root.encode()).public_key() == key for root in roots)
-    except (OSError, certificates.CertificateError):
+    except OSError, certificates.CertificateError:
         return False

@@ -79,7 +79,7 @@ class Launchd:
             start = arguments.index("--no-create")
             is_node = arguments[start - 1 : start + 2] == ["node", "--no-create", "--data"]
             return Path(arguments[start + 2]) if is_node else None
-        except (ValueError, LookupError, TypeError, AttributeError, ExpatError):
+        except ValueError, LookupError, TypeError, AttributeError, ExpatError:
             return None
 
     def query(self, name: str, path: Path, data: Path | None) -> ServiceStatus:

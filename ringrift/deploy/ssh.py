@@ -117,7 +117,7 @@ class SshTransport:
         self._is_closed = True
         self._disconnect()
 
-    def _connect(self) -> "_Connection":
+    def _connect(self) -> _Connection:
         with _handshakes:
             connection = self._connection = _Connection(build_ssh_command(self._host))
             locking = {"holder": self._holder, "was_locked": self._is_locked}
@@ -203,7 +203,7 @@ class _Connection:
         timer.start()
         try:
             yield
-        except (OSError, EOFError, ValueError):
+        except OSError, EOFError, ValueError:
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(CLOSE_TIMEOUT_S)
             if timed_out.is_set():

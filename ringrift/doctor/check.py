@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 import msgspec
 
@@ -13,7 +13,6 @@ from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.client import Remote
 
-T = TypeVar("T")
 MAX_LISTED = 5
 
 OnStage = Callable[[str], object]
@@ -107,7 +106,7 @@ def format_list(items: Sequence[str], separator: str = ", ") -> str:
     return separator.join([*items[:MAX_LISTED], *([f"and {rest} more"] if rest > 0 else [])])
 
 
-def once(function: Callable[[], T]) -> Callable[[], T]:
+def once[T](function: Callable[[], T]) -> Callable[[], T]:
     """Wrap a function so that all threads share the result or exception of its first call."""
     lock = threading.Lock()
     outcome = Future[T]()

@@ -59,7 +59,7 @@ def check_credentials(context: Context) -> Finding:
 
 
 def _check_validity(
-    context: Context, member: str, chain: list["Certificate"], now: dt.datetime
+    context: Context, member: str, chain: list[Certificate], now: dt.datetime
 ) -> Finding:
     begin = max(certificate.not_valid_before_utc for certificate in chain)
     end = min(certificate.not_valid_after_utc for certificate in chain)
@@ -94,7 +94,7 @@ def _check_validity(
     return warning(value, cause="its renewal is overdue", fix=fix)
 
 
-def _check_signer(context: Context, root: "Certificate", now: dt.datetime) -> Finding | None:
+def _check_signer(context: Context, root: Certificate, now: dt.datetime) -> Finding | None:
     """Return a finding if this voter's signing certificate needs attention."""
     certificate = context.paths.tls / "signer.pem"
     key = context.paths.tls / "signer.key"
@@ -121,7 +121,7 @@ def _read_file(path: Path) -> bytes:
         raise InvalidCredentialsError(f"cannot read {path}: {error.strerror or error}") from error
 
 
-def _read_certificates(path: Path) -> list["Certificate"]:
+def _read_certificates(path: Path) -> list[Certificate]:
     from cryptography import x509
 
     try:
@@ -130,7 +130,7 @@ def _read_certificates(path: Path) -> list["Certificate"]:
         raise InvalidCredentialsError(f"{path} is not a PEM certificate") from error
 
 
-def _read_verified_chain(path: Path, key_path: Path, root: "Certificate") -> list["Certificate"]:
+def _read_verified_chain(path: Path, key_path: Path, root: Certificate) -> list[Certificate]:
     """Read a certificate chain, and verify its signatures and its private key."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
@@ -152,7 +152,7 @@ def _read_verified_chain(path: Path, key_path: Path, root: "Certificate") -> lis
     return chain
 
 
-def _read_member_ids(certificate: "Certificate") -> list[str]:
+def _read_member_ids(certificate: Certificate) -> list[str]:
     """Return the member IDs in a certificate. A valid certificate has exactly one."""
     from cryptography import x509
 
@@ -163,7 +163,7 @@ def _read_member_ids(certificate: "Certificate") -> list[str]:
     return []
 
 
-def _read_member_id(certificate: "Certificate", context: Context) -> str:
+def _read_member_id(certificate: Certificate, context: Context) -> str:
     """Return the certificate's member ID, which must match the directory's identity."""
     ids = _read_member_ids(certificate)
     if not ids:

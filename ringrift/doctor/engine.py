@@ -114,7 +114,7 @@ def has_missing_kernels(data: Path) -> bool:
     try:
         environment = build_cache_environment(os.environ, NodePaths(data).cache)
         result = run_script(MISSING_SCRIPT, timeout_s=GAMES_TIMEOUT_S, environment=environment)
-    except (ScriptError, CacheError):
+    except ScriptError, CacheError:
         return False  # The checks report the cause.
     return bool(result["missing"])
 
@@ -156,7 +156,7 @@ def check_kernel_cache(
     """
     try:
         report = probe()
-    except (ScriptError, CacheError):
+    except ScriptError, CacheError:
         return skipped("the engine could not be loaded")
     repair = partial(_rebuild_cache, data, report)
     if report.damaged:

@@ -245,7 +245,9 @@ def _suggest_torch_build(version: str, machine: builds.Machine) -> str:
     if software.obstacle is not None:
         return software.obstacle
     if not software.python.includes(sys.version_info[:2]):
-        return f"PyTorch's {software.build} build needs Python {software.python}: {builds.PYTHON_FIX}"
+        return (
+            f"PyTorch's {software.build} build needs Python {software.python}: {builds.PYTHON_FIX}"
+        )
     release = builds.choose_torch_version(software.build, version.split("+")[0])
     if find_spec("pip") is not None:
         install = [sys.executable, "-m", "pip", "install", "-i", PYPI, "--force-reinstall"]

@@ -96,9 +96,9 @@ def _is_locked(paths: NodePaths) -> bool:
             os.lockf(file.fileno(), os.F_TEST, 0)  # On NFS, this detects other machines' locks.
             holder = psutil.Process(int(file.read(32)))
         return any(Path(each.path) == paths.lock.resolve() for each in holder.open_files())
-    except (FileNotFoundError, psutil.NoSuchProcess):
+    except FileNotFoundError, psutil.NoSuchProcess:
         return False
-    except (OSError, ValueError, psutil.AccessDenied):
+    except OSError, ValueError, psutil.AccessDenied:
         return True
 
 

@@ -95,7 +95,7 @@ class Config:
         return BOARDS[self.board]
 
     @staticmethod
-    def parse(text: str) -> "Config":
+    def parse(text: str) -> Config:
         """Look up a game configuration by name.
 
         Args:

@@ -88,7 +88,7 @@ class Game:
         self._lock = ForkSafeLock()
 
     @classmethod
-    def new(cls, config: str, *, swap: bool = False) -> "Game":
+    def new(cls, config: str, *, swap: bool = False) -> Game:
         """Start a game from the standard initial position.
 
         Args:
@@ -119,7 +119,7 @@ class Game:
         lps_rounds: int = 3,
         line_length: int | None = None,
         territory_threshold: int | None = None,
-    ) -> "Game":
+    ) -> Game:
         """Start a game from a position in state notation.
 
         Args:
@@ -212,7 +212,7 @@ class Game:
             self._row = self._history.pop()
             self._legal = None
 
-    def copy(self) -> "Game":
+    def copy(self) -> Game:
         """Return an independent game at the same position, without the undo history."""
         return Game(self._tables, self.row)
 

@@ -93,7 +93,7 @@ REASON_STALEMATE = 5
 REASON_NAMES = (None, "elimination", "territory", "lps_rounds", "last_survivor", "stalemate")
 
 
-def empty_row(t: "Tables") -> Row:
+def empty_row(t: Tables) -> Row:
     """Return a position with an empty board, empty hands and seat 0 to place."""
     row = np.zeros(t.state_size, dtype=np.int16)
     row[WINNER] = -1
@@ -108,7 +108,7 @@ def empty_row(t: "Tables") -> Row:
     return row
 
 
-def new_state(t: "Tables", swap: bool = False) -> Row:
+def new_state(t: Tables, swap: bool = False) -> Row:
     """Return the initial position. `swap` enables the pie rule in two-player games."""
     row = empty_row(t)
     row[HAND : HAND + t.players] = t.rings

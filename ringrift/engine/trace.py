@@ -131,7 +131,7 @@ def _describe_loss(path: Path, record: Record) -> str | None:
         if len(lines) > 1:
             return "holds other games too"
         stored: object = json.loads(lines[0]) if lines else {}
-    except (ValueError, EOFError, RecursionError, zlib.error):
+    except ValueError, EOFError, RecursionError, zlib.error:
         stored = None
     if not isinstance(stored, dict):
         return "no longer holds a game"
@@ -192,5 +192,5 @@ def _read_seed(record: Record) -> int | None:
     """Return the seed, or None unless it is an integer. Other programs use text as a seed."""
     try:
         return get_integer(record, "seed")
-    except (KeyError, EngineError):
+    except KeyError, EngineError:
         return None

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import numpy as np
 
@@ -21,7 +21,6 @@ MAX_EXAMPLES = 20
 
 Record = dict[str, Any]
 Progress = Callable[["Report"], None]
-T = TypeVar("T")
 
 
 @dataclass
@@ -64,7 +63,7 @@ def legal_hash(texts: list[str]) -> str:
 _TYPE_NAMES: dict[type, str] = {str: "a string", list: "a list", dict: "an object"}
 
 
-def get_field(record: Record, name: str, kind: type[T]) -> T:
+def get_field[T](record: Record, name: str, kind: type[T]) -> T:
     """Return a record's field after checking its type.
 
     Raises:

@@ -16,7 +16,7 @@ OBSTACLE_TIMEOUT_S = 4.0
 POLL_INTERVAL_S = 0.2
 
 
-def require_possible(client: "Client", action: ActionRequest) -> StatusView:
+def require_possible(client: Client, action: ActionRequest) -> StatusView:
     """Return the status, or raise `UserError` with the reason why `action` cannot succeed."""
     deadline = time.monotonic() + OBSTACLE_TIMEOUT_S
     while obstacle := find_obstacle(status := client.status(), action):

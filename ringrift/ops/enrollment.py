@@ -9,7 +9,6 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -68,7 +67,6 @@ USER_ROLES = ("operator", "viewer")
 UNUSABLE_KEY_CODES = ("key_in_use", "member_exists", "token_role_mismatch")
 """The refusals of a key whose member was revoked, or has a role that the token does not grant."""
 
-T = TypeVar("T")
 SendJoin = Callable[[JoinRequest], JoinReply]
 
 
@@ -243,7 +241,7 @@ def renew_with_token(
     return is_renewed
 
 
-def _post_with_discovery(
+def _post_with_discovery[T](
     post: Callable[[Token, Proxy | None], T], token: Token, settings: Settings
 ) -> T:
     """Try the token's addresses, then discovered ones. TLS verifies both with the token's root."""
@@ -264,7 +262,7 @@ def _post_with_discovery(
         ) from error
 
 
-def _send(request: Callable[[], T], purpose: str, reporter: Reporter, *, retry: bool) -> T:
+def _send[T](request: Callable[[], T], purpose: str, reporter: Reporter, *, retry: bool) -> T:
     try:
         if retry:
             return with_backoff(request, time.sleep, random.Random(), reporter.note)
@@ -286,7 +284,7 @@ def is_transient(error: ClientError) -> bool:
     return isinstance(error, NotRunningError)
 
 
-def with_backoff(
+def with_backoff[T](
     request: Callable[[], T], sleep: Callable[[float], None], rng: random.Random, note: Warn
 ) -> T:
     """Repeat a request until it succeeds or fails permanently, with jittered backoff."""

@@ -28,7 +28,7 @@ class TokenSource:
     variable: str | None = field(default=None, repr=False)
 
     @classmethod
-    def take(cls, file: str | None, argument: str | None = None) -> "TokenSource":
+    def take(cls, file: str | None, argument: str | None = None) -> TokenSource:
         """Collect the token sources, and unset the token variable to hide it from subprocesses."""
         return cls(argument, file, os.environ.pop(TOKEN_VARIABLE, None))
 

@@ -94,7 +94,7 @@ def load_model(
     return Weights(model.sha256, str(path)), model.config
 
 
-def load_resolved_model(resolved: ResolvedModel) -> "Model":
+def load_resolved_model(resolved: ResolvedModel) -> Model:
     """Import PyTorch, which takes seconds, and load a model. Raises `ModelError`."""
     from ringrift.player.model import load_resolved
 

@@ -159,9 +159,9 @@ def _is_socket_in_use(directory: Path) -> bool:
         probe.settimeout(CONNECT_TIMEOUT_S)
         try:
             probe.connect(str(NodePaths(directory).socket))
-        except (FileNotFoundError, NotADirectoryError, ConnectionRefusedError):
+        except FileNotFoundError, NotADirectoryError, ConnectionRefusedError:
             return False
-        except (BlockingIOError, TimeoutError):  # The listener's queue is full.
+        except BlockingIOError, TimeoutError:  # The listener's queue is full.
             return True
         except OSError as error:
             raise UserError(

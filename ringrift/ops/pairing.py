@@ -3,7 +3,6 @@
 import secrets
 import time
 from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 
@@ -23,8 +22,6 @@ from ringrift.wire.text import printable
 
 POLL_INTERVAL_S = 1.0
 MAX_LISTED_REASONS = 8
-
-T = TypeVar("T")
 
 
 def choose_cluster(found: SearchResult, reporter: Reporter) -> tuple[Place, p.ClusterInfo]:
@@ -138,6 +135,6 @@ class Pairing:
             time.sleep(POLL_INTERVAL_S)
         raise UserError("The join request has expired. Run `ringrift join` again", exit_code=1)
 
-    def _post(self, path: str, message: msgspec.Struct, kind: type[T]) -> T:
+    def _post[T](self, path: str, message: msgspec.Struct, kind: type[T]) -> T:
         body = msgspec.json.encode(message)
         return post_with_failover(self._context, [self._url], path, body, kind, self._proxy)

@@ -33,7 +33,7 @@ def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
     return [*PYTHON, "-m", "ringrift.node.lifecycle.sentinel", *options]
 
 
-def is_running(client: "Client") -> bool:
+def is_running(client: Client) -> bool:
     """Return whether a node responds, even if it is still starting or runs another version."""
     from ringrift.client import ClientError, NotRunningError
 
@@ -48,7 +48,7 @@ def is_running(client: "Client") -> bool:
 class Sentinel:
     """A sentinel that this process started. Its output begins at `log_offset` in `log`."""
 
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     log: Path
     log_offset: int
 
@@ -77,7 +77,7 @@ class Sentinel:
             )
         return cls(process, directory / OUTPUT_LOG, log_offset)
 
-    def wait_for_startup(self, client: "Client") -> None:
+    def wait_for_startup(self, client: Client) -> None:
         """Wait until the node responds."""
         from ringrift.client import ClientError
 

@@ -152,7 +152,7 @@ def uninstall_node_services(data: Path, reporter: Reporter) -> None:
             try:
                 require_permission(manager)
                 service.uninstall(manager, found)
-            except (UserError, ManagerError, OSError):
+            except UserError, ManagerError, OSError:
                 sudo = "sudo " if manager.scope == "system" else ""
                 reporter.warn(
                     f"the service {found} would start a node here at the next boot. Run "

@@ -88,7 +88,7 @@ def explain_setup_errors() -> Generator[None]:
     """Raise a `UserError` for an unusable data directory or credentials."""
     try:
         yield
-    except (BrokenPipeError, UserError):
+    except BrokenPipeError, UserError:
         raise
     except OSError as error:
         path = error.filename or "The data directory"

@@ -29,7 +29,7 @@ class SearchMemory:
     def used_bytes(self) -> int:
         return sum(self._sizes.values())
 
-    def resize(self, lease: "Lease", size_bytes: int) -> bool:
+    def resize(self, lease: Lease, size_bytes: int) -> bool:
         """Set a lease's size, and evict others to make room. Return False if it can never fit."""
         if size_bytes > self.max_bytes:
             self.refusals += 1
@@ -39,7 +39,7 @@ class SearchMemory:
         self._sizes[lease] = size_bytes
         return True
 
-    def release(self, lease: "Lease") -> None:
+    def release(self, lease: Lease) -> None:
         self._sizes.pop(lease, None)
 
     def evict_above(self, size_bytes: int) -> None:

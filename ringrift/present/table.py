@@ -46,7 +46,9 @@ def format_table(
         padding = " " * (cell_width - cell_len(cell))
         return padding + cell if title in right else cell + padding
 
-    lines = [GAP.join(map(format_cell, row, header, widths)).rstrip() for row in table]
+    lines = [
+        GAP.join(map(format_cell, row, header, widths, strict=False)).rstrip() for row in table
+    ]
     return lines if width is None else [clip(line, width) for line in lines]
 
 

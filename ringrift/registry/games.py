@@ -72,7 +72,7 @@ def _list_all_shards(registry: ModelRegistry, query: ShardQuery) -> Iterator[Sha
 
 def read_games(
     registry: ModelRegistry, selected: SelectedShard, scratch: Path
-) -> "tuple[ShardHeader, list[GameRecord]]":
+) -> tuple[ShardHeader, list[GameRecord]]:
     """Download a shard to the file `scratch`, and return its selected games, newest first.
 
     Raises:

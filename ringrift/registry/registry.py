@@ -91,8 +91,8 @@ class ModelRegistry:
 
     def __init__(
         self,
-        addresses: "Callable[[], Sequence[Address]]",
-        cache: "ModelCache | None" = None,
+        addresses: Callable[[], Sequence[Address]],
+        cache: ModelCache | None = None,
         on_stopped: Callable[[Path], None] = lambda data: None,
         warn: Callable[[str], None] = _logger.warning,
         *,
@@ -114,7 +114,7 @@ class ModelRegistry:
     ) -> Self:
         """Select a node like the command-line options `--data`, `--url` and `--profile`."""
 
-        def list_addresses() -> "list[Address]":
+        def list_addresses() -> list[Address]:
             from ringrift.registry.connection.addresses import locate_addresses
 
             directory = None if data is None else Path(data)
@@ -252,7 +252,7 @@ class ModelRegistry:
         return (self._cache or ModelCache()).obtain(sha256, partial(self._source.download, sha256))
 
     @cached_property
-    def _source(self) -> "NodeSource":
+    def _source(self) -> NodeSource:
         from ringrift.registry.sources import NodeSource  # A path reference needs no HTTP client.
 
         source = NodeSource(

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from ringrift.client import (
     Address,
@@ -29,7 +28,6 @@ from ringrift.settings.location.paths import MAX_SOCKET_PATH
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, ShardsView
 from ringrift.wire.views import ModelQuery, ModelsView
 
-T = TypeVar("T")
 PROBE_TIMEOUT_S = 2.0
 
 
@@ -91,8 +89,8 @@ class NodeSource:
             self._connection.disconnect_after(error)
             raise _convert_error(error) from error
 
-    def _query(
-        self, online: Callable[[Client], T], offline: Callable[["StoppedNode"], T] | None
+    def _query[T](
+        self, online: Callable[[Client], T], offline: Callable[[StoppedNode], T] | None
     ) -> T:
         try:
             if self._sockets and len(bytes(self._sockets[0])) > MAX_SOCKET_PATH:

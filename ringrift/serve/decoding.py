@@ -6,7 +6,6 @@ times the memory of its text. Each field's text is therefore measured first.
 
 from collections.abc import Mapping
 from functools import cache
-from typing import TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
@@ -28,9 +27,6 @@ _LARGE_FIELD_BYTES: Mapping[str, int] = {
 """The fields that may be larger. A long game on the largest board takes a tenth of these limits."""
 _ABSENT = Raw()
 
-T = TypeVar("T", bound=Struct)
-WebRequest = TypeVar("WebRequest", web.MoveRequest, web.EvaluationRequest)
-
 
 class InvalidStateError(RequestError):
     """The `game_state` of a web game's request has a missing, mistyped or impossible value."""
@@ -41,7 +37,9 @@ def decode_move_request(body: bytes) -> MoveRequest:
     return _decode_bounded(body, MoveRequest, "move request")
 
 
-def decode_web_request(body: bytes, kind: type[WebRequest], expected: str) -> WebRequest:
+def decode_web_request[WebRequest: (web.MoveRequest, web.EvaluationRequest)](
+    body: bytes, kind: type[WebRequest], expected: str
+) -> WebRequest:
     """Decode a request of the web game. Raises `InvalidStateError` and `RequestError`."""
     fields = _split_fields(body, kind, expected)
     if "game_state" in fields:
@@ -53,7 +51,7 @@ def decode_web_request(body: bytes, kind: type[WebRequest], expected: str) -> We
     return decode_body(json_decoder(kind), msgspec.json.encode(fields), expected)
 
 
-def _decode_bounded(text: bytes | Raw, kind: type[T], expected: str) -> T:
+def _decode_bounded[T: Struct](text: bytes | Raw, kind: type[T], expected: str) -> T:
     # Decoding `text` itself would also expand the unmeasured first value of a repeated field.
     fields = _split_fields(text, kind, expected)
     return decode_body(json_decoder(kind), msgspec.json.encode(fields), expected)

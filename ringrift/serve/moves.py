@@ -31,7 +31,7 @@ def select_simulations(request: MoveRequest, limits: Limits) -> int:
 
 
 def compute_move(
-    request: MoveRequest, simulations: int, models: Mapping[str, "Model"], deadline: Deadline
+    request: MoveRequest, simulations: int, models: Mapping[str, Model], deadline: Deadline
 ) -> MoveResponse:
     """Search the requested position with the model for its configuration. This blocks.
 
@@ -63,7 +63,7 @@ def compute_move(
     )
 
 
-def _start_game(request: MoveRequest, models: Mapping[str, "Model"]) -> Game:
+def _start_game(request: MoveRequest, models: Mapping[str, Model]) -> Game:
     if request.config is not None:
         _require_model(request.config, models)
     elif request.position is None and len(models) > 1:
@@ -87,7 +87,7 @@ def _start_game(request: MoveRequest, models: Mapping[str, "Model"]) -> Game:
     return game
 
 
-def _require_model(config: str, models: Mapping[str, "Model"]) -> None:
+def _require_model(config: str, models: Mapping[str, Model]) -> None:
     if config not in models:
         raise RequestError(
             422,

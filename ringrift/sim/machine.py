@@ -87,7 +87,7 @@ class SimulationContext:
     trace: Trace
     new_process: ProcessFactory
     last_request_at: float = 0.0
-    machines: dict[str, "Machine"] = field(default_factory=dict[str, "Machine"])
+    machines: dict[str, Machine] = field(default_factory=dict[str, "Machine"])
     request_ids: Iterator[int] = field(default_factory=lambda: count(1))
 
 

@@ -51,7 +51,7 @@ class PipelineCounts:
     longest_wait_s: float = 0.0
     hardware: list[HardwareReport] = field(default_factory=list[HardwareReport])
 
-    def add(self, seed: "PipelineCounts") -> None:
+    def add(self, seed: PipelineCounts) -> None:
         self.events.update(seed.events)
         self.applied.update(seed.applied)
         self.hardware += seed.hardware

@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 import trio
 from msgspec.structs import replace
@@ -34,8 +34,6 @@ from ringrift.sim.disk import DiskHandle
 from ringrift.sim.machine import TIMING, Machine, Process
 from ringrift.sim.trace import format_message
 from ringrift.wire.raft import NO_SESSION, RaftMessage
-
-T = TypeVar("T")
 
 MIN_SYNC_S, MAX_SYNC_S = 0.0003, 0.002
 DISK_FULL_RETRY_INTERVAL_S = 0.5
@@ -393,7 +391,7 @@ class DriverProcess(VoterProcess):
         if not self.stopped:
             self.context.network.send(self.name, to, message)
 
-    async def _run_blocking(self, function: Callable[[], T], /) -> T:
+    async def _run_blocking[T](self, function: Callable[[], T], /) -> T:
         """Run a disk operation with simulated latency. Implements `BlockingRunner`."""
         machine = self.machine
         latency = machine.rng.uniform(MIN_SYNC_S, MAX_SYNC_S) * machine.disk_slowdown
@@ -476,5 +474,5 @@ class DriverProcess(VoterProcess):
             return Response(op, self.boot, "redirect", leader=error.leader_id)
         except ChangeRefusedError:
             return Response(op, self.boot, "refused")
-        except (OutcomeUnknownError, ReplicaStoppedError):
+        except OutcomeUnknownError, ReplicaStoppedError:
             return Response(op, self.boot, "unknown")

@@ -139,7 +139,7 @@ def _smooth_block(doublings: Vector, elos: Vector, noise: Vector) -> list[Estima
     gain = noise @ _allow_jumps(np.linalg.inv(total).astype(np.float64), centered)
     means = elos - gain @ centered
     errors = np.sqrt(np.maximum(0.0, np.diag(noise - gain @ noise)))
-    return list(map(Estimate, means.tolist(), errors.tolist()))
+    return list(map(Estimate, means.tolist(), errors.tolist(), strict=False))
 
 
 def _allow_jumps(precision: Vector, elos: Vector) -> Vector:

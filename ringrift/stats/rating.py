@@ -71,7 +71,7 @@ class Match:
         return self.games if self.effective is None else self.effective
 
     @staticmethod
-    def from_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> "Match":
+    def from_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> Match:
         """Create a match from block counts.
 
         Args:
@@ -411,7 +411,7 @@ class _NewtonSolver:
     link_pairs: NDArray[np.intp]
 
     @staticmethod
-    def from_likelihood(likelihood: _Likelihood) -> "_NewtonSolver":
+    def from_likelihood(likelihood: _Likelihood) -> _NewtonSolver:
         """Choose the hubs as a greedy vertex cover, taking the most connected players first."""
         met: list[set[int]] = [set() for _ in range(likelihood.players)]
         for one, other in zip(likelihood.a, likelihood.b, strict=True):

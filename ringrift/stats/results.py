@@ -71,7 +71,7 @@ class RatedPlayer:
         return f"{self.config}/{self.who}/{self.search}"
 
     @staticmethod
-    def parse(text: str) -> "RatedPlayer":
+    def parse(text: str) -> RatedPlayer:
         """Parse a `config/who/search` identifier. Raise ValueError if it is malformed."""
         parts = text.split("/")
         if len(parts) != 3:
@@ -156,7 +156,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def has_undecided_openings(self) -> bool:
         return self.version > 1
 
-    def repeats(self, other: "RawMatch") -> bool:
+    def repeats(self, other: RawMatch) -> bool:
         """Return whether two matches of the same players and seed have played the same opening.
 
         Openings with different indices are independent, even if they are the same position. Only a

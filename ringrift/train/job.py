@@ -282,7 +282,7 @@ def _run_selfplay(spec: SelfplayJob, context: JobContext) -> Finished:
     games = max(spec.parallel_games, MIN_SERVER_PARALLEL_GAMES)
     with ExitStack() as connection:
 
-        def load(weights: Weights | None) -> "Evaluator | SharedEvaluator":
+        def load(weights: Weights | None) -> Evaluator | SharedEvaluator:
             connection.close()  # The server can then evict the previous model.
             return connection.enter_context(open_inference_backend(spec.config))(
                 weights, seed, games
@@ -292,9 +292,7 @@ def _run_selfplay(spec: SelfplayJob, context: JobContext) -> Finished:
         return run_selfplay(_tune_parallel_games(spec, evaluator), evaluator, context, load)
 
 
-def _tune_parallel_games(
-    spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator"
-) -> SelfplayJob:
+def _tune_parallel_games(spec: SelfplayJob, evaluator: Evaluator | SharedEvaluator) -> SelfplayJob:
     """Return the job with `parallel_games` adjusted for the inference backend."""
     from ringrift.train.inference.serving.client import SharedEvaluator
 

@@ -209,14 +209,14 @@ def is_signer_peer(der: bytes | None) -> bool:
     """Return whether a verified peer's DER certificate proves that it may admit members."""
     try:
         return der is not None and is_issued_by_own_signer(x509.load_der_x509_certificate(der))
-    except (CertificateError, ValueError):
+    except CertificateError, ValueError:
         return False
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return False
 
 
@@ -245,7 +245,7 @@ def parse_peer_subject(der: bytes | None) -> Subject | None:
         return None
     try:
         return read_subject(x509.load_der_x509_certificate(der))
-    except (CertificateError, ValueError):
+    except CertificateError, ValueError:
         return None
 
 

@@ -7,20 +7,18 @@ therefore go through this module, which serializes them with a lock.
 
 from functools import cache
 from threading import RLock
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import msgspec
 
 from ringrift.base.forking import hold_during_fork
-
-T = TypeVar("T")
 
 _type_lock = RLock()  # Reentrant, because a type's validation may call `convert`.
 hold_during_fork(_type_lock)
 
 
 @overload
-def json_decoder(kind: type[T], *, strict: bool = True) -> msgspec.json.Decoder[T]: ...
+def json_decoder[T](kind: type[T], *, strict: bool = True) -> msgspec.json.Decoder[T]: ...
 @overload
 def json_decoder(kind: Any, *, strict: bool = True) -> msgspec.json.Decoder[Any]: ...
 @cache
@@ -31,7 +29,7 @@ def json_decoder(kind: Any, *, strict: bool = True) -> msgspec.json.Decoder[Any]
 
 
 @overload
-def msgpack_decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]: ...
+def msgpack_decoder[T](kind: type[T]) -> msgspec.msgpack.Decoder[T]: ...
 @overload
 def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]: ...
 @cache
@@ -42,7 +40,7 @@ def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 
 
 @overload
-def convert(
+def convert[T](
     value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False
 ) -> T: ...
 @overload

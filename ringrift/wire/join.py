@@ -9,7 +9,7 @@ import binascii
 import hashlib
 import re
 import unicodedata
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -31,8 +31,6 @@ MAX_JOIN_BYTES = 16 * 1024
 MAX_TOKEN_ADDRESSES = 16
 """The maximum number of voter addresses in a join token."""
 
-T = TypeVar("T")
-
 
 class TokenFormatError(UserError, ValueError):
     """A token is malformed or truncated."""
@@ -49,7 +47,7 @@ _NON_BASE64 = re.compile(r"[^A-Za-z0-9_-]+")
 _BLANK_LINE = re.compile(r"\n\s*\n")
 
 
-def decode_token(word: str, prefix: str, kind: type[T], name: str) -> T:
+def decode_token[T](word: str, prefix: str, kind: type[T], name: str) -> T:
     """Decode a pasted token, tolerating line wraps, quotes, email text and typographic dashes.
 
     Raises:

@@ -21,7 +21,7 @@ def decode_reports(terms: Terms, tasks: Sequence[Task], reports: Mapping[int, by
     for member, report in reports.items():
         try:
             reported = _decode(report)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             continue
         numbers = [number for number, task in enumerate(tasks) if task.member == member]
         for number, result in zip(numbers, reported, strict=False):

@@ -26,7 +26,7 @@ _SOCKS_ERRORS = {
     6: "connection timed out",
 }
 
-Handshake = Generator[tuple[bytes, int], bytes, None]
+Handshake = Generator[tuple[bytes, int], bytes]
 """Yields the bytes to send and the exact number of bytes to read, and receives those bytes."""
 
 

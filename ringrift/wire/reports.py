@@ -4,7 +4,7 @@ Reports are MessagePack. Decoding ignores fields added by newer nodes.
 """
 
 import re
-from typing import Annotated, Any, TypeVar, cast
+from typing import Annotated, Any, cast
 
 import msgspec
 
@@ -47,7 +47,6 @@ MAX_FIX_STEPS = 4
 MAX_COMMAND_WORDS = 8
 MAX_NUMBER = 2**53
 
-T = TypeVar("T")
 _Short = msgspec.Meta(max_length=MAX_FAULTS)
 _Long = msgspec.Meta(max_length=MAX_DETAIL_ROWS)
 _PROBLEM_CODE = re.compile(r"[a-z][a-z0-9_]{0,47}")
@@ -177,7 +176,7 @@ def encode_report(report: NodeReport | NodeDetails) -> bytes:
     return msgspec.msgpack.encode(report)
 
 
-def decode_report(body: bytes, kind: type[T]) -> T:
+def decode_report[T](body: bytes, kind: type[T]) -> T:
     """Decode an untrusted report, and shorten its text and make it printable.
 
     Raises:
@@ -191,7 +190,7 @@ def decode_report(body: bytes, kind: type[T]) -> T:
         raise ReportError(shorten(str(error))) from error
 
 
-def sanitize(report: T) -> T:
+def sanitize[T](report: T) -> T:
     """Shorten a report's text and make it printable. Raises `ReportError` for a huge number."""
     return _sanitize(report)
 

@@ -46,7 +46,7 @@ def verify_signature(public_key: str, message: bytes, signature: bytes) -> bool:
     """Return whether a signature is valid. A malformed key or signature is invalid."""
     try:
         _load_public_key(public_key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -48,7 +48,7 @@ def build_command(line: str) -> list[str]:
     return [sys.executable, "-c", "from ringrift.cli.main import main; main()", *arguments]
 
 
-def ringrift(line: str, **options: object) -> "subprocess.CompletedProcess[str]":
+def ringrift(line: str, **options: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         build_command(line),
         capture_output=True,

@@ -88,7 +88,8 @@ def test_file_system_with_one_owner_for_all_files_is_accepted(tmp_path, monkeypa
     data = make_node(tmp_path)
     monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
     accounts.require_owner(data)
-    monkeypatch.setattr(os, "fstat", lambda _: SimpleNamespace(st_uid=os.getuid() + 1))
+    new_file = SimpleNamespace(st_uid=os.getuid() + 1)
+    monkeypatch.setattr(accounts, "os", SimpleNamespace(**vars(os) | {"fstat": lambda _: new_file}))
     with pytest.raises(PathError):
         accounts.require_owner(data)
 

@@ -79,7 +79,7 @@ def data() -> Iterator[Path]:
         yield Path(folder) / "data"
 
 
-def start(data: Path, sentinel: str, *before: str, script: str = UP) -> "subprocess.Popen[str]":
+def start(data: Path, sentinel: str, *before: str, script: str = UP) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [*before, sys.executable, "-c", script, str(data), sentinel],
         stdout=subprocess.PIPE,

@@ -146,7 +146,7 @@ class Shell:
         try:
             with closing(Client(path)) as client:
                 return client.status()
-        except (ClientError, OSError):
+        except ClientError, OSError:
             return None
 
     def close(self) -> None:

@@ -86,7 +86,7 @@ def test_manually_started_release_is_upgraded(servers: Servers, tmp_path: Path) 
 
     worker.ssh("sudo .local/bin/ringrift service uninstall --yes")
     start_old(worker)
-    assert worker.status().version == RELEASE_VERSION
+    assert worker.status().build == RELEASE_VERSION
     servers.fleet("finalize", code=1)
     assert list_upgraded(servers.fleet("upgrade", wheel)["log"]) == ["worker"]
 

@@ -29,7 +29,10 @@ from tests.support.integration.mixed_cluster import Build, Cluster
 from tests.support.integration.wheels import export_commit
 from tests.support.paths import ROOT
 
-RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "f581561", "0.6.0", 18
+RELEASE = "f581561"
+RELEASE_FORMAT = 18
+RELEASE_VERSION = "0.6.0+unknown"
+"""An exported source tree does not know its commit."""
 CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
@@ -65,7 +68,7 @@ def directory() -> Iterator[Path]:
 @pytest.fixture
 def old(directory: Path) -> Iterator[Build]:
     with closing(Build("old", export_commit(RELEASE, directory), directory)) as build:
-        assert build.output("--version") == RELEASE_VERSION
+        assert build.output("--version").startswith(RELEASE_VERSION)
         yield build
 
 
@@ -87,7 +90,7 @@ def cluster(directory: Path, old: Build, new: Build) -> Iterator[Cluster]:
         cluster.add("new-worker", new, "node", via="old")
         cluster.wait_for("three voters", lambda status: len(status.voters) == 3)
         for name, status in cluster.poll().items():
-            assert (status.version == RELEASE_VERSION) == (cluster.nodes[name].build is old)
+            assert (status.build == RELEASE_VERSION) == (cluster.nodes[name].build is old)
         yield cluster
 
 

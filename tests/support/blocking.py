@@ -1,19 +1,16 @@
 """`BlockingRunner`s that use no thread, so that tests stay deterministic in virtual time."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-async def run_inline(function: Callable[[], T]) -> T:
+async def run_inline[T](function: Callable[[], T]) -> T:
     """Call `function` without letting any other task run."""
     return function()
 
 
-async def run_after_checkpoint(function: Callable[[], T]) -> T:
+async def run_after_checkpoint[T](function: Callable[[], T]) -> T:
     """Let other tasks run first, as waiting for a thread would."""
     await trio.lowlevel.checkpoint()
     return function()

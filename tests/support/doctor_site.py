@@ -153,7 +153,7 @@ def build_status(peer_ports: dict[str, int]) -> views.StatusView:
 
 
 class _Handler(BaseHTTPRequestHandler):
-    server: "Server"
+    server: Server
 
     def log_message(self, *_: object) -> None:
         pass

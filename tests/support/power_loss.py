@@ -34,9 +34,9 @@ class _Directory:
     """A directory's synced entries, later changes (None is a deletion) and current entries."""
 
     path: Path
-    synced: dict[str, "_Node"] = field(default_factory=dict)
-    changed: list[dict[str, "_Node | None"]] = field(default_factory=list)
-    current: dict[str, "_Node"] = field(default_factory=dict)
+    synced: dict[str, _Node] = field(default_factory=dict)
+    changed: list[dict[str, _Node | None]] = field(default_factory=list)
+    current: dict[str, _Node] = field(default_factory=dict)
 
 
 _Node = _File | _Directory

@@ -265,7 +265,7 @@ class World:
     def restart(self) -> Ledger:
         return self.saved
 
-    def list_active(self) -> "list[Machine]":
+    def list_active(self) -> list[Machine]:
         return [machine for machine in self.machines.values() if machine.ends_at > self.now]
 
     def compute_bill(self) -> float:

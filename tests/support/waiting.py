@@ -2,17 +2,14 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 DEADLINE_S = 240.0
 """Long enough for a node to start on an overloaded machine. Only failing tests wait this long."""
 
 
-def wait_until(
+def wait_until[T](
     check: Callable[[], T | None],
     describe: Callable[[], object] = lambda: "",
     *,

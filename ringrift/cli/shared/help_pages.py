@@ -106,7 +106,7 @@ class _PanelFormatter:
     def __init__(self, app: App) -> None:
         self._arguments = {each.name: each for each in list_arguments(app)}
 
-    def __call__(self, console: "Console", options: "ConsoleOptions", panel: "HelpPanel") -> None:
+    def __call__(self, console: Console, options: ConsoleOptions, panel: HelpPanel) -> None:
         from cyclopts.help import DefaultFormatter
 
         for index, entry in enumerate(panel.entries):

@@ -46,7 +46,7 @@ class Start:
     ] = None
     url: Annotated[str | None, Parameter(help="URL of the node that has --from.")] = None
 
-    def open_registry(self) -> "ModelRegistry":
+    def open_registry(self) -> ModelRegistry:
         if self.model is None and (self.data or self.url):
             raise UserError(
                 "--data and --url select the node that has the starting model, so they need "

@@ -30,7 +30,7 @@ def submit_action(target: Target, request: actions.ActionRequest, *, as_json: bo
         submit(client, request, as_json=as_json)
 
 
-def select_node(client: "Client", status: "StatusView", target: Target, name: str | None) -> str:
+def select_node(client: Client, status: StatusView, target: Target, name: str | None) -> str:
     """Return the ID of the node that an action applies to.
 
     The default is the connected node, unless failover may have chosen it.
@@ -60,7 +60,7 @@ def ask_to_continue() -> None:
 
 
 def submit(
-    client: "Client", request: actions.ActionRequest, *, yes: bool = False, as_json: bool = False
+    client: Client, request: actions.ActionRequest, *, yes: bool = False, as_json: bool = False
 ) -> actions.ActionReply:
     """Check an action, confirm its warnings and submit it. Print and return the reply."""
     reply = _send(client, request, yes=yes)
@@ -71,9 +71,7 @@ def submit(
     return reply
 
 
-def submit_all(
-    client: "Client", requests: Iterable[actions.ActionRequest], *, as_json: bool
-) -> None:
+def submit_all(client: Client, requests: Iterable[actions.ActionRequest], *, as_json: bool) -> None:
     """Submit actions in order, and stop at the first failure.
 
     With `as_json`, print a list of the replies. After a failure, it holds the applied actions.
@@ -92,7 +90,7 @@ def submit_all(
 
 
 def _send(
-    client: "Client", request: actions.ActionRequest, *, yes: bool = False
+    client: Client, request: actions.ActionRequest, *, yes: bool = False
 ) -> actions.ActionReply:
     from ringrift.client import RefusedError
 
@@ -117,7 +115,7 @@ def resolve_hash_prefix(target: Target, text: str, config: str | None) -> str:
         return registry.find(reference, live_only=True).sha256
 
 
-def expand_display_name(status: "StatusView", given: str) -> str:
+def expand_display_name(status: StatusView, given: str) -> str:
     """Convert a name with an ID suffix to the member's ID. Return anything else unchanged."""
     if any(given in (each.id, each.name) for each in (*status.members, *status.nodes)):
         return given
@@ -125,7 +123,7 @@ def expand_display_name(status: "StatusView", given: str) -> str:
     return members.get(given, given)
 
 
-def resolve_node_id(status: "StatusView", given: str) -> str:
+def resolve_node_id(status: StatusView, given: str) -> str:
     """Return the ID of the node with this ID, name or display name."""
     given = expand_display_name(status, given)
     matches = [node.id for node in status.nodes if node.id == given]

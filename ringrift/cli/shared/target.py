@@ -35,13 +35,13 @@ class Target:
         ),
     ] = None
 
-    def locate(self, need: Need = Need.ACCESS) -> "list[Address]":
+    def locate(self, need: Need = Need.ACCESS) -> list[Address]:
         """Return the preferred address, followed by the failover candidates."""
         from ringrift.registry.connection.addresses import locate_addresses
 
         return locate_addresses(self.profile, self.data, self.url, warn, need)
 
-    def create_connection(self, need: Need = Need.ACCESS) -> "NodeConnection":
+    def create_connection(self, need: Need = Need.ACCESS) -> NodeConnection:
         """Return an unopened connection, which the caller must close."""
         from ringrift.registry.connection.failover import NodeConnection
 
@@ -52,7 +52,7 @@ LOCAL_NODE = Target()
 
 
 @contextmanager
-def open_connection(target: Target, need: Need = Need.CONNECTION) -> Generator["NodeConnection"]:
+def open_connection(target: Target, need: Need = Need.CONNECTION) -> Generator[NodeConnection]:
     """Yield a connection that fails over between requests."""
     with closing(target.create_connection(need)) as connection:
         yield connection
@@ -63,13 +63,13 @@ def open_connection(target: Target, need: Need = Need.CONNECTION) -> Generator["
 
 
 @contextmanager
-def open_client(target: Target) -> Generator["Client"]:
+def open_client(target: Target) -> Generator[Client]:
     """Yield a client that stays with one node."""
     with open_connection(target) as connection:
         yield connection.connect()
 
 
-def open_registry(target: Target, need: Need = Need.ACCESS) -> "ModelRegistry":
+def open_registry(target: Target, need: Need = Need.ACCESS) -> ModelRegistry:
     """Open the target's models and games. The node is contacted only if the registry needs it."""
     from ringrift.registry.registry import ModelRegistry
 

@@ -10,7 +10,7 @@ earlier releases also fall back to their profile.
 
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -28,7 +28,6 @@ from ringrift.wire.decoding import convert
 from ringrift.wire.setting_names import get_current_name, get_state_key
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
-S = TypeVar("S", PipelineSettings, PromotionSettings)
 SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
     "pipeline": PipelineSettings,
     "promotion": PromotionSettings,
@@ -46,7 +45,7 @@ _ALL = '"all"'
 _ALL_CONFIGS = msgspec.json.encode([config.name for config in CONFIGS]).decode()
 
 
-def effective_section(state: ClusterState, base: S) -> S:
+def effective_section[S: (PipelineSettings, PromotionSettings)](state: ClusterState, base: S) -> S:
     """Return one section of this node's profile with the cluster settings applied."""
     section = next(name for name, kind in SHARED_SECTIONS.items() if isinstance(base, kind))
     overrides = tuple(
@@ -98,7 +97,9 @@ def follows_profile(state: ClusterState) -> bool:
 
 
 @lru_cache(maxsize=16)
-def _apply_overrides(base: S, overrides: tuple[tuple[str, str], ...]) -> S:
+def _apply_overrides[S: (PipelineSettings, PromotionSettings)](
+    base: S, overrides: tuple[tuple[str, str], ...]
+) -> S:
     for name, value in overrides:
         # Ignore names and values that only a newer version supports.
         with suppress(msgspec.DecodeError, AttributeError):
@@ -126,7 +127,9 @@ def scale_search_budget(
     )
 
 
-def with_json_values(base: S, values: dict[str, str]) -> S:
+def with_json_values[S: (PipelineSettings, PromotionSettings)](
+    base: S, values: dict[str, str]
+) -> S:
     """Return a copy of a settings section with JSON-encoded overrides applied.
 
     Raises:

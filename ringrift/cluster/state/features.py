@@ -15,8 +15,8 @@ class Feature:
     @overload
     def __get__(self, features: None, owner: type) -> Self: ...
     @overload
-    def __get__(self, features: "Features", owner: type) -> bool: ...
-    def __get__(self, features: "Features | None", owner: type) -> Self | bool:
+    def __get__(self, features: Features, owner: type) -> bool: ...
+    def __get__(self, features: Features | None, owner: type) -> Self | bool:
         return self if features is None else features.has(self)
 
 

@@ -99,12 +99,12 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
     endorsement: Endorsement | UnsetType | None = UNSET
     archived: ArchivedDetails | UnsetType = UNSET
 
-    def with_evidence(self, evidence: Evidence, votes: Votes = ()) -> "Verdict":
+    def with_evidence(self, evidence: Evidence, votes: Votes = ()) -> Verdict:
         """Return a copy that rests on a panel's results."""
         nodes = {totals.member for totals in evidence.matches} - {*evidence.excluded}
         return replace(self, rolled_back=False, nodes=len(nodes), evidence=evidence, votes=votes)
 
-    def without_details(self, file: str) -> "Verdict":
+    def without_details(self, file: str) -> Verdict:
         """Return a copy that refers to an evidence file for its checks and evidence."""
         terms = self.evidence.terms if self.evidence else None
         votes = () if self.certificate is None else self.certificate.votes
@@ -256,7 +256,7 @@ class EvidenceFile(msgspec.Struct, frozen=True, gc=False, array_like=True):
     pending: tuple[Sha256, ...]
 
 
-def list_eligible_models(models: list[Model], row: "ConfigRow") -> list[Model]:
+def list_eligible_models(models: list[Model], row: ConfigRow) -> list[Model]:
     """Return the models that are eligible as self-play model and training parent.
 
     Superseded models, and imported models that were never promoted, are eligible only if no other
@@ -332,7 +332,7 @@ class Models:
             model = parent
             yield model
 
-    def champion_before(self, row: "ConfigRow") -> Model | None:
+    def champion_before(self, row: ConfigRow) -> Model | None:
         """Return the champion that a rollback restores, or None if there was none."""
         for sha256 in reversed(row.former_champions or ()):
             if sha256 in self.rows and sha256 != row.champion:

@@ -1,6 +1,6 @@
 """The cluster's timing profile, state format and leadership transfer request."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,8 +12,6 @@ from ringrift.wire.events import FormatRaised, TimingChanged, TransferRequested
 from ringrift.wire.join import Timing
 
 _KEY = "cluster"
-
-_Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -51,7 +49,7 @@ class ParameterTable:
             return legacy_messages.render(text)
         return text
 
-    def omit_newer_fields(self, value: _Struct) -> _Struct:
+    def omit_newer_fields[Struct: msgspec.Struct](self, value: Struct) -> Struct:
         """Return a struct without the fields that the active state format lacks."""
         changes: dict[str, Any] = {}
         for name in value.__struct_fields__:

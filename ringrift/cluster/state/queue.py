@@ -13,7 +13,7 @@ from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -46,8 +46,6 @@ from ringrift.wire.events import (
     WorkReleased,
     WorkReturned,
 )
-
-K = TypeVar("K", int, str, tuple[str, Kind])
 
 
 class LiveIndex:
@@ -126,7 +124,9 @@ class LiveIndex:
         }
 
 
-def _discard(index: dict[K, dict[int, None]], key: K, item: int) -> None:
+def _discard[K: (int, str, tuple[str, Kind])](
+    index: dict[K, dict[int, None]], key: K, item: int
+) -> None:
     del index[key][item]
     if not index[key]:
         del index[key]

@@ -114,7 +114,7 @@ class Totals(msgspec.Struct, frozen=True, gc=False, array_like=True):
     steps: int = 0
     bytes: int = 0
 
-    def plus(self, shard: ShardFacts, times: int = 1) -> "Totals":
+    def plus(self, shard: ShardFacts, times: int = 1) -> Totals:
         """Return the totals with a shard added, or subtracted if `times` is -1."""
         return Totals(
             shards=self.shards + times,
@@ -125,9 +125,9 @@ class Totals(msgspec.Struct, frozen=True, gc=False, array_like=True):
             bytes=self.bytes + times * shard.bytes,
         )
 
-    def merge(self, other: "Totals") -> "Totals":
+    def merge(self, other: Totals) -> Totals:
         """Return the field-wise sum of two totals."""
-        return Totals(*map(add, astuple(self), astuple(other)))
+        return Totals(*map(add, astuple(self), astuple(other), strict=False))
 
 
 class Retired(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -175,7 +175,7 @@ class Shards:
     def selfplay_totals_for(self, config: str) -> Totals:
         """Return a configuration's totals without its indexed archive shards."""
         archive = self._archive_totals.get(config, Totals())
-        return Totals(*map(sub, astuple(self.totals_for(config)), astuple(archive)))
+        return Totals(*map(sub, astuple(self.totals_for(config)), astuple(archive), strict=False))
 
     def by_age(self, config: str) -> list[str]:
         """Return the hashes of a configuration's indexed shards, oldest first."""
@@ -356,7 +356,9 @@ class Shards:
     def set_retired_totals(self, index: int, totals: Totals) -> None:
         """Correct the sums of a retired batch, and its configuration's totals."""
         row = self.retired[index]
-        others = Totals(*map(sub, astuple(self._counted[row.config]), astuple(row.totals)))
+        others = Totals(
+            *map(sub, astuple(self._counted[row.config]), astuple(row.totals), strict=False)
+        )
         self.retired[index] = replace(row, totals=totals)
         self.totals[row.config] = self._counted[row.config] = others.merge(totals)
 

@@ -289,7 +289,7 @@ class ClusterState:
         )
 
     @staticmethod
-    def from_snapshot(loader: Loader) -> "ClusterState":
+    def from_snapshot(loader: Loader) -> ClusterState:
         """Build the state from a loader. Raise `SnapshotError` if the snapshot is incomplete."""
         head, tables = loader.finish()
         state = ClusterState(tables)

@@ -7,12 +7,9 @@ protect against deliberate forgery.
 """
 
 import hashlib
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ringrift.cluster.state import formats
-
-K = TypeVar("K", int, str)
-V = TypeVar("V")
 
 MAX_STORED_INT = 2**64 - 1
 """The largest integer that a row can encode. Before format 15, nothing else limits a sum."""
@@ -36,7 +33,7 @@ def fingerprint_row(table: str, row: bytes | memoryview) -> RowFingerprint:
     return RowFingerprint(int.from_bytes(hashed, "big"), len(row))
 
 
-class Table(dict[K, V], Generic[K, V]):
+class Table[K: (int, str), V](dict[K, V]):
     """Rows by key. Modify it only with `table[key] = row` and `del table[key]`."""
 
     def __init__(self, name: str) -> None:

@@ -46,7 +46,7 @@ class Tables(NamedTuple):
     passed_checks: PassedChecks
 
     @staticmethod
-    def empty() -> "Tables":
+    def empty() -> Tables:
         parameters = ParameterTable()
         return Tables(
             parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),

@@ -62,7 +62,9 @@ class Tallies:
         if own is None:
             updated = Tally((node,), histogram)
         else:
-            updated = replace(own, histogram=tuple(map(add, own.histogram, histogram)))
+            updated = replace(
+                own, histogram=tuple(map(add, own.histogram, histogram, strict=False))
+            )
         others = (tally for tally in test.tallies if tally is not own)
         self.rows[candidate] = replace(test, tallies=(*others, updated))
 

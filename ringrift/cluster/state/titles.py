@@ -63,10 +63,10 @@ class Title(NamedTuple):
     rolled_back: tuple[str, ...]
     untested: tuple[str, ...] = ()
 
-    def without_former(self, models: AbstractSet[str]) -> "Title":
+    def without_former(self, models: AbstractSet[str]) -> Title:
         return self._replace(former=tuple(it for it in self.former if it not in models))
 
-    def restore(self, model: str | None) -> "Title":
+    def restore(self, model: str | None) -> Title:
         """Return the title after its holder is rolled back in favor of a former holder."""
         former = list(self.former)
         while former and former.pop() != model:

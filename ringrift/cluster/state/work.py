@@ -140,7 +140,7 @@ class SelfplayWork(
     teacher: Teacher | UnsetType | None = UNSET
     options: SelfplayOptions | UnsetType = UNSET
 
-    def with_options(self, options: SelfplayOptions) -> "SelfplayWork":
+    def with_options(self, options: SelfplayOptions) -> SelfplayWork:
         """Return a copy with `options` set, which requires state format 12."""
         return replace(self, teacher=self.teacher or None, options=options)
 
@@ -205,16 +205,16 @@ class TrainingWork(
     track: Track | UnsetType | None = UNSET
     fine_tune: bool | UnsetType = UNSET
 
-    def with_fine_tuning(self) -> "TrainingWork":
+    def with_fine_tuning(self) -> TrainingWork:
         """Return a copy with `fine_tune` set, which requires state format 15."""
         return replace(self.with_track(self.track or None), fine_tune=True)
 
-    def with_track(self, track: str | None) -> "TrainingWork":
+    def with_track(self, track: str | None) -> TrainingWork:
         """Return a copy with `track` set, which requires state format 13."""
         weighted = self.with_weighting(self.weighting or "uniform")
         return replace(weighted, source_elos=self.source_elos or (), track=track)
 
-    def with_weighting(self, weighting: str) -> "TrainingWork":
+    def with_weighting(self, weighting: str) -> TrainingWork:
         """Return a copy with `weighting` set, which requires state format 12."""
         return replace(self, preset=self.preset or None, weighting=weighting)
 
@@ -289,7 +289,7 @@ class EvaluationWork(
     task: PanelTask | UnsetType = UNSET
 
     @staticmethod
-    def for_task(terms: Terms, stage: int, number: int, tasks: Sequence[Task]) -> "EvaluationWork":
+    def for_task(terms: Terms, stage: int, number: int, tasks: Sequence[Task]) -> EvaluationWork:
         """Return the payload for the `number`-th of a stage's tasks."""
         games = tasks[number].list_games(terms)
         simulations = terms.simulations
@@ -322,7 +322,7 @@ class EvaluationWork(
         """The key of this match's result in `Model.matches`."""
         return RATING_PREFIX + self.opponent if self.rating else self.opponent
 
-    def skip_openings(self, played: int) -> "EvaluationWork":
+    def skip_openings(self, played: int) -> EvaluationWork:
         """Return the work that remains after the first `played` openings."""
         first_opening = (self.first_opening or 0) + played
         return replace(self, openings=self.openings - played, first_opening=first_opening)
@@ -341,7 +341,7 @@ class SelfplayOutcome(
     seconds: float
 
     @staticmethod
-    def from_result(done: SelfplayDone) -> "SelfplayOutcome":
+    def from_result(done: SelfplayDone) -> SelfplayOutcome:
         return SelfplayOutcome(done.games, done.decisions, done.seconds)
 
 
@@ -375,13 +375,13 @@ class TrainingOutcome(
     track: Track | UnsetType | None = UNSET
     holdout_target_entropy: float | UnsetType | None = UNSET
 
-    def with_track(self, track: str) -> "TrainingOutcome":
+    def with_track(self, track: str) -> TrainingOutcome:
         """Return the outcome for a track. The main track is omitted unless a field follows it."""
         padding = UNSET if self.holdout_target_entropy is UNSET else None
         return replace(self, track=track or padding)
 
     @staticmethod
-    def from_result(done: TrainingDone) -> "TrainingOutcome":
+    def from_result(done: TrainingDone) -> TrainingOutcome:
         return TrainingOutcome(
             model=done.sha256,
             bytes=done.bytes,
@@ -425,7 +425,7 @@ class EvaluationOutcome(
     early: bool = False
 
     @staticmethod
-    def from_result(done: EvaluationDone) -> "EvaluationOutcome":
+    def from_result(done: EvaluationDone) -> EvaluationOutcome:
         """Convert a job result. Raise `ValueError` if a block has more wins than rotations."""
         return EvaluationOutcome(
             build_histogram(done.blocks, done.rotations),
@@ -434,13 +434,13 @@ class EvaluationOutcome(
             done.seconds,
         )
 
-    def plus(self, chunk: "EvaluationOutcome") -> "EvaluationOutcome":
+    def plus(self, chunk: EvaluationOutcome) -> EvaluationOutcome:
         """Merge another chunk of the same match and return the combined result.
 
         Chunks never share openings. Duplicate games are detected only within a chunk.
         """
         return type(chunk)(
-            tuple(map(add, self.histogram, chunk.histogram)),
+            tuple(map(add, self.histogram, chunk.histogram, strict=False)),
             self.distinct_openings + chunk.distinct_openings,
             self.distinct_games + chunk.distinct_games,
             self.seconds + chunk.seconds,

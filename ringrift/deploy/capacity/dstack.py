@@ -4,7 +4,7 @@ import datetime as dt
 import shlex
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import httpx
 import msgspec
@@ -20,8 +20,6 @@ from ringrift.deploy.capacity.backend import (
 from ringrift.deploy.capacity.pool import DstackSettings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.redaction import Redactor
-
-T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 60
 PAGE_SIZE: Final = 100
@@ -174,7 +172,7 @@ class DstackBackend:
             query |= {"prev_submitted_at": page[-1].submitted_at, "prev_run_id": page[-1].id}
         raise BackendError(f"dstack lists more than {MAX_PAGES * PAGE_SIZE} active runs")
 
-    def _query(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
+    def _query[T](self, path: str, request: dict[str, Any], kind: type[T]) -> T:
         try:
             return json_decoder(kind).decode(self._post(path, request))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -203,7 +201,7 @@ class DstackBackend:
         message = f"dstack returned HTTP {response.status_code}"
         try:
             detail = json_decoder(_ErrorBody).decode(response.content).detail
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return BackendError(message)  # A proxy may have sent this after forwarding the request.
         details = detail if isinstance(detail, list) else [detail]
         reasons = [f"{each.loc[-1]}: {each.msg}" if each.loc else each.msg for each in details]

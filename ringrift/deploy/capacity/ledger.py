@@ -152,7 +152,7 @@ class Ledger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         match = re.fullmatch(rf"{self.pool}-([0-9a-f]{{8}})-[0-9a-f]{{6}}", name)
         return match[1] if match else None
 
-    def with_launch(self, launch: Launch) -> "Ledger":
+    def with_launch(self, launch: Launch) -> Ledger:
         """Return the ledger with `launch` added or updated."""
         launches = {other.name: other for other in self.launches} | {launch.name: launch}
         return msgspec.structs.replace(self, launches=tuple(launches.values()))

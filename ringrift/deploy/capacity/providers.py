@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import httpx
 import msgspec
@@ -16,8 +16,6 @@ from ringrift.base.format import format_duration
 from ringrift.deploy.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
 from ringrift.deploy.capacity.backend import to_unix_time
 from ringrift.wire.decoding import json_decoder
-
-T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 20
 REQUEST_INTERVAL_S: Final = 1.0
@@ -71,7 +69,7 @@ _Page = tuple[list[ProviderInstance], dict[str, str] | None]
 """Instances, and the query of the next page if there is one."""
 
 
-def _decode(body: bytes, kind: type[T]) -> T:
+def _decode[T](body: bytes, kind: type[T]) -> T:
     try:
         return json_decoder(kind, strict=False).decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -337,5 +335,5 @@ def _parse_retry_after(text: str, now: float) -> float:
         return float(text)
     try:
         return to_unix_time(parsedate_to_datetime(text)) - now
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0

@@ -9,7 +9,7 @@ A *square* is a cell's bit index. Squares are ordered like cells, but wide bitbo
 
 import operator
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import llvmlite.ir
 import numba.core.cgutils
@@ -40,8 +40,6 @@ SIDES, CORNERS = int64(0), int64(1)
 _ROWS = _ROW_BITS = 32
 _WIDE_DTYPE = np.dtype([("rows", np.uint32, _ROWS)])
 _HASH_MULTIPLIER = np.uint64(0x9E3779B97F4A7C15)  # Fibonacci hashing
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def is_wide(t: Tables) -> bool:
@@ -157,12 +155,12 @@ def _register_wide(function: Any, result: Any, emit: Callable[..., Any], *others
     extending.lower_builtin(function, *kinds)(lower)
 
 
-def _primitive(
+def _primitive[Function: Callable[..., Any]](
     result: Any, emit: Callable[..., Any], *others: Any
-) -> Callable[[_Function], _Function]:
+) -> Callable[[Function], Function]:
     """Decorate a function of an int64 bitboard, and give it a wide implementation, `emit`."""
 
-    def register(function: _Function) -> _Function:
+    def register(function: Function) -> Function:
         def select(cells: Any, *_: Any) -> Any:
             return None if cells == _WIDE else function
 
@@ -295,7 +293,7 @@ _register_wide(bool, types.boolean, _emit_any)
 _register_wide(operator.not_, types.boolean, _emit_none)
 
 
-def select_by_width(narrow: _Function, wide: _Function) -> _Function:
+def select_by_width[Function: Callable[..., Any]](narrow: Function, wide: Function) -> Function:
     """Return a function that calls one of two kernels, depending on its bitboard arguments.
 
     The choice is made at compile time, so each kernel is compiled for only one type of bitboard.

@@ -12,7 +12,7 @@ The arrays are borrowed, not reference-counted, so a kernel must not return one 
 
 import zlib
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import llvmlite.ir
 import numba.core.cgutils
@@ -29,8 +29,6 @@ extending = cast(Any, numba.extending)
 _ADDRESS = ir.IntType(8).as_pointer()
 _OWNERSHIP_MEMBERS = 2
 """Number of leading ownership members in numba's array struct. Borrowed arrays leave them null."""
-
-_Tuple = TypeVar("_Tuple", bound=NamedTuple)
 
 
 class _TupleRefType(types.Type):
@@ -246,14 +244,14 @@ class _Pinned:
             raise TypeError(f"Cannot pin a {number.dtype} field: expected an int or a float.")
         return [int(number.view(np.int64))]
 
-    def _replace(self, **changes: Any) -> "_Pinned":
+    def _replace(self, **changes: Any) -> _Pinned:
         return _Pinned(self._value._replace(**changes))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _Pinned, (self._value,)  # a copy of the descriptor would refer to the old arrays
 
 
-def pin(value: _Tuple) -> _Tuple:
+def pin[Tuple: NamedTuple](value: Tuple) -> Tuple:
     """Return a stand-in for a NamedTuple that is cheap to pass to kernels.
 
     Passing a plain tuple costs about a microsecond for each of its arrays, in every call. The
@@ -263,4 +261,4 @@ def pin(value: _Tuple) -> _Tuple:
     if isinstance(value, _Pinned):
         return value
     register_by_address(type(value))
-    return cast(_Tuple, _Pinned(value))
+    return cast(Tuple, _Pinned(value))

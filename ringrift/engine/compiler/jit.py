@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Collection
 from functools import cache
 from pathlib import Path
-from typing import Any, ParamSpec, TypeVar, cast, get_origin
+from typing import Any, cast, get_origin
 
 import llvmlite.binding as llvm
 import numba
@@ -74,8 +74,6 @@ int64 = cast(Callable[[Any], int], np.int64)
 # numba checks each signed index for a negative value, which is a fifth of the work in a tight loop.
 uint64 = cast(Callable[[Any], int], np.uint64)
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
 # ringrift must never set NUMBA_CACHE_DIR itself: a subprocess would treat the value as a user
 # override and recompile every kernel.
@@ -208,7 +206,7 @@ class _DigestCacheLocator(cast(Any, caching)._CacheLocator):
         self._folder, self._line = folder, line
 
     @classmethod
-    def from_function(cls, function: Any, source: str) -> "_DigestCacheLocator":
+    def from_function(cls, function: Any, source: str) -> _DigestCacheLocator:
         package = Path(source).parent
         folder = _find_roots_once()[0] / _compute_cache_key(package) / package.name
         return cls(folder, function.__code__.co_firstlineno)
@@ -286,12 +284,12 @@ class _SharedCache(cast(Any, caching).FunctionCache):
         return None
 
 
-def kernel(function: Callable[P, R]) -> Callable[P, R]:
+def kernel[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Decorate `function` to be compiled on first call, cached on disk and run without the GIL."""
     return _create_kernel(function, inline=False)
 
 
-def inline_kernel(function: Callable[P, R]) -> Callable[P, R]:
+def inline_kernel[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Like `kernel`, but other kernels always inline `function`.
 
     A call saves registers and loads array descriptors again, which can cost more than the body of
@@ -300,9 +298,9 @@ def inline_kernel(function: Callable[P, R]) -> Callable[P, R]:
     return _create_kernel(function, inline=True)
 
 
-def _create_kernel(function: Callable[P, R], *, inline: bool) -> Callable[P, R]:
+def _create_kernel[**P, R](function: Callable[P, R], *, inline: bool) -> Callable[P, R]:
     by_pointer = [register_by_address(kind) for kind in function.__annotations__.values()]
-    if any(by_pointer) and get_origin(function.__annotations__.get("return")) is np.ndarray:
+    if any(by_pointer) and get_origin(function.__annotations__.get("return")) is NDArray:
         raise TypeError(
             f"{function.__qualname__} cannot return an array: "
             "it may borrow memory from a NamedTuple argument"

@@ -85,7 +85,7 @@ class Routine:
     bitcode: bytes
     environments: tuple[Any, ...]
     code: bytes | None
-    dependencies: tuple["Routine", ...]
+    dependencies: tuple[Routine, ...]
 
     # The remaining members let a plain numba function link a routine like any other library.
 

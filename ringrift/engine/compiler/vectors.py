@@ -75,11 +75,11 @@ class Emitter:
         return range(0, self.width, self.lanes)
 
     @property
-    def zero(self) -> "Vector":
+    def zero(self) -> Vector:
         """The vector of zeros."""
         return Vector(self.build, self.vector_type(None))
 
-    def broadcast(self, number: Scalar) -> "Vector":
+    def broadcast(self, number: Scalar) -> Vector:
         """Return a vector with `number` in every lane."""
         lane = ir.IntType(32)
         number = self.build.fptrunc(number, ir.FloatType())
@@ -87,7 +87,7 @@ class Emitter:
         order = ir.VectorType(lane, self.lanes)([0] * self.lanes)
         return Vector(self.build, self.build.shuffle_vector(first, first, order))
 
-    def constant(self, number: float) -> "Vector":
+    def constant(self, number: float) -> Vector:
         """Return a vector with a compile-time constant in every lane."""
         return Vector(self.build, self.vector_type([number] * self.lanes))
 
@@ -143,30 +143,30 @@ class Vector:
     build: Any
     value: Any
 
-    def __add__(self, other: "Vector") -> "Vector":
+    def __add__(self, other: Vector) -> Vector:
         return Vector(self.build, self.build.fadd(self.value, other.value, flags=_FMA_FLAGS))
 
-    def __sub__(self, other: "Vector") -> "Vector":
+    def __sub__(self, other: Vector) -> Vector:
         return Vector(self.build, self.build.fsub(self.value, other.value, flags=_FMA_FLAGS))
 
-    def __mul__(self, other: "Vector | float") -> "Vector":
+    def __mul__(self, other: Vector | float) -> Vector:
         kind = self.value.type
         factor = other.value if isinstance(other, Vector) else kind([other] * kind.count)
         return Vector(self.build, self.build.fmul(self.value, factor, flags=_FMA_FLAGS))
 
-    def times(self, other: "Vector") -> "Vector":
+    def times(self, other: Vector) -> Vector:
         """Multiply and round. Unlike `*`, this is never fused, so every CPU gets the same bits."""
         return Vector(self.build, self.build.fmul(self.value, other.value))
 
-    def __truediv__(self, other: "Vector") -> "Vector":
+    def __truediv__(self, other: Vector) -> Vector:
         return Vector(self.build, self.build.fdiv(self.value, other.value))
 
-    def clamp_min(self, floor: "Vector") -> "Vector":
+    def clamp_min(self, floor: Vector) -> Vector:
         """Clamp each lane to at least `floor`, preserving NaNs."""
         below = self.build.fcmp_ordered("<", self.value, floor.value)
         return Vector(self.build, self.build.select(below, floor.value, self.value))
 
-    def exp(self) -> "Vector":
+    def exp(self) -> Vector:
         """Return the exponential within a relative 1e-5, after clamping to [-32, 32]."""
 
         def constant(number: float) -> Vector:
@@ -189,12 +189,12 @@ class Vector:
         add = cgutils.get_or_insert_function(self.build.module, signature, name)
         return self.build.call(add, [number(-0.0), self.value], fastmath=("reassoc",))
 
-    def find_differences(self, other: "Vector") -> Scalar:
+    def find_differences(self, other: Vector) -> Scalar:
         """Return an integer with a bit for each lane, which is set unless the lanes are equal."""
         differs = self.build.fcmp_unordered("!=", self.value, other.value)
         return self.build.bitcast(differs, ir.IntType(differs.type.count))
 
-    def keep_where_less(self, left: "Vector", right: "Vector") -> "Vector":
+    def keep_where_less(self, left: Vector, right: Vector) -> Vector:
         """Keep the lanes where `left < right`, and set the others to 0."""
         less = self.build.fcmp_ordered("<", left.value, right.value)
         return Vector(self.build, self.build.select(less, self.value, self.value.type(None)))
@@ -229,20 +229,20 @@ class Array:
     shape: list[Scalar]
     strides: list[Scalar]
 
-    def __getitem__(self, index: Scalar) -> "Array":
+    def __getitem__(self, index: Scalar) -> Array:
         return Array(self.code, self.shifted(index).pointer, self.shape[1:], self.strides[1:])
 
-    def shifted(self, index: Scalar) -> "Array":
+    def shifted(self, index: Scalar) -> Array:
         """Return a view that starts at `index` on the first axis. `shape` is not adjusted."""
         build = self.code.build
         offset = build.mul(_to_index(index), self.strides[0])
         return replace(self, pointer=build.gep(self.pointer, [offset]))
 
-    def limit(self, length: Scalar) -> "Array":
+    def limit(self, length: Scalar) -> Array:
         """Return a view whose first axis has the given length."""
         return replace(self, shape=[_to_index(length), *self.shape[1:]])
 
-    def view(self, *shape: Scalar) -> "Array":
+    def view(self, *shape: Scalar) -> Array:
         """View contiguous memory in another shape. Constant sizes make addressing cheaper."""
         sizes = [_to_index(size) for size in shape]
         strides = [_INDEX(1)]
@@ -250,11 +250,11 @@ class Array:
             strides.insert(0, self.code.build.mul(size, strides[0]))
         return Array(self.code, self.pointer, sizes, strides)
 
-    def fix_width(self) -> "Array":
+    def fix_width(self) -> Array:
         """View a contiguous array whose last axis has the emitter's `width`."""
         return self.view(*self.shape[:-1], self.code.width)
 
-    def transpose(self) -> "Array":
+    def transpose(self) -> Array:
         """Swap the first two axes."""
         shape, strides = ([axes[1], axes[0], *axes[2:]] for axes in (self.shape, self.strides))
         return Array(self.code, self.pointer, shape, strides)

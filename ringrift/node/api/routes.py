@@ -6,7 +6,6 @@ peer port.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -77,7 +76,6 @@ async def frame_chunks(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
 _action_decoder: msgspec.json.Decoder[ActionRequest] = json_decoder(ActionRequest)
 
 
-T = TypeVar("T")
 EventQuery = Callable[[int, int | None, str, Sequence[str]], Awaitable[tuple[EventView, ...]]]
 ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
 """Commits an action for a member ID, or for the Unix socket's user if the ID is None."""
@@ -295,7 +293,7 @@ async def _encode_event_stream(events: EventBus[EventView]) -> AsyncIterator[byt
                 yield b"id: %d\ndata: %s\n\n" % (event.seq, msgspec.json.encode(event))
 
 
-def _require_view(cached: T | None) -> T:
+def _require_view[T](cached: T | None) -> T:
     if cached is None:
         raise RequestError(503, "The node is starting; try again shortly")
     return cached

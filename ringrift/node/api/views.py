@@ -3,7 +3,6 @@
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -68,8 +67,6 @@ from ringrift.wire.views import (
     StatusView,
     WaitReasonView,
 )
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -535,7 +532,7 @@ def _build_member_view(
     )
 
 
-def _unset_to_none(value: T | UnsetType) -> T | None:
+def _unset_to_none[T](value: T | UnsetType) -> T | None:
     return None if value is UNSET else value
 
 

@@ -47,12 +47,12 @@ class DepartureRule:
         unreachable: AbstractSet[str],
         full: AbstractSet[str] = frozenset(),
         backed_up: AbstractSet[str] = frozenset(),
-    ) -> "DepartureRule":
+    ) -> DepartureRule:
         """Select the keepers from the cluster's members."""
         keepers = ReplicaPlacement.from_state(state, unreachable).durable
         return DepartureRule(keepers, full, backed_up, len(list(state.members.nodes())) == 1)
 
-    def restrict(self, confirmed: AbstractSet[str]) -> "DepartureRule":
+    def restrict(self, confirmed: AbstractSet[str]) -> DepartureRule:
         """Return the rule that relies only on the keepers that have confirmed their copies."""
         return replace(self, keepers=self.keepers & confirmed)
 

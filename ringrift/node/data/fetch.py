@@ -185,7 +185,7 @@ class Fetcher:
             self._sources.record_failure(node, str(error), self._clock.now())
 
     @asynccontextmanager
-    async def _open_client(self) -> AsyncGenerator[httpx.AsyncClient, None]:
+    async def _open_client(self) -> AsyncGenerator[httpx.AsyncClient]:
         """Yield the HTTP client shared by concurrent fetches.
 
         The client closes after the last fetch, so that its replacement uses renewed certificates.

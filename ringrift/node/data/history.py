@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -88,7 +87,6 @@ Jobs that start together also submit together, so a shorter span would overstate
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("history")
 _fields_decoder: msgspec.json.Decoder[dict[str, MetricValue]] = json_decoder(dict[str, MetricValue])
-T = TypeVar("T")
 
 MAX_CORRUPT_FILES = 3
 """The number of corrupt databases kept for inspection."""
@@ -103,7 +101,7 @@ def _is_corruption(error: sqlite3.Error) -> bool:
     return code & 0xFF in CORRUPTION_CODES
 
 
-def open_history(path: Path) -> "History":
+def open_history(path: Path) -> History:
     """Open the history database, replacing it if it is corrupt.
 
     If the file is only temporarily unusable, leave it untouched and record in memory. The file
@@ -167,7 +165,7 @@ class History:
     def close(self) -> None:
         self._db.close()
 
-    def run_with_recovery(self, work: Callable[[], T]) -> T:
+    def run_with_recovery[T](self, work: Callable[[], T]) -> T:
         """Run a database operation. If it detects corruption, replace the file and retry once.
 
         Corruption in the middle of a file is detected only when a query reads that page.
@@ -407,7 +405,7 @@ class Recorder:
         """Return a work item's recorded attempts, oldest first."""
         return await self.execute(partial(self.history.list_attempts, item, self.clock.wall_ms()))
 
-    async def execute(self, operation: Callable[[], T]) -> T:
+    async def execute[T](self, operation: Callable[[], T]) -> T:
         """Run an operation in the database thread, and rebuild the database if it is corrupt."""
         result = await self.database_thread(lambda: self.history.run_with_recovery(operation))
         if self.history.is_behind:

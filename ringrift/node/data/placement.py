@@ -52,7 +52,7 @@ class ReplicaPlacement:
     @staticmethod
     def from_state(
         state: ClusterState, unreachable: AbstractSet[str], full: AbstractSet[str] = frozenset()
-    ) -> "ReplicaPlacement":
+    ) -> ReplicaPlacement:
         """Select the eligible nodes from the cluster's members."""
         candidates = [
             row

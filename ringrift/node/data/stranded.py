@@ -79,7 +79,7 @@ def read_report(data: Path) -> StrandedReport | None:
     try:
         text = read_bounded(data / REPORT_FILE, MAX_REPORT_BYTES)
         return json_decoder(StrandedReport).decode(text)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
         return StrandedReport(f"{REPORT_FILE} cannot be read ({error})")

@@ -161,7 +161,7 @@ class Graph:
         """Compute `Vertex.latest` for a new event."""
         views = [parent.latest for parent in parents] or [(NONE,) * len(self.keys)]
         # Indexes increase along a chain, so the maximum is correct unless the member has forked.
-        latest = list(map(max, views[0], views[-1]))
+        latest = list(map(max, views[0], views[-1], strict=False))
         for member in self.forks:
             latest[member] = self._merge_chains(views[0][member], views[-1][member])
         previous = latest[event.creator]

@@ -41,7 +41,7 @@ class BlockReason:
         return ": ".join(str(part) for part in (self.code, self.detail) if part)
 
     @classmethod
-    def decode(cls, text: str) -> "BlockReason":
+    def decode(cls, text: str) -> BlockReason:
         """Parse a value from `SoftState.hindered`. An unknown code is kept in `detail`."""
         code, _, detail = text.partition(": ")
         try:

@@ -56,7 +56,7 @@ class MemoryPressure:
     tier: Tier = "NORMAL"
     streak: int = 0
 
-    def with_sample(self, percent: float, max_tier: Tier = "EMERGENCY") -> "MemoryPressure":
+    def with_sample(self, percent: float, max_tier: Tier = "EMERGENCY") -> MemoryPressure:
         """Return the state after another reading of memory usage, in percent.
 
         A change goes directly to the tier of the latest reading, skipping any tiers in between.

@@ -51,7 +51,7 @@ def read_journal(paths: NodePaths) -> Journal | None:
     """Return the journal of the last restore, if there is a readable one."""
     try:
         return json_decoder(Journal).decode(read_bounded(paths.data / JOURNAL_FILE, MIB))
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -123,7 +123,7 @@ class RoleChange:
         """Wait until committed entries are applied or stop arriving; return False if leaderless."""
         try:
             index = await self.barrier()
-        except (NotLeaderError, OutcomeUnknownError):
+        except NotLeaderError, OutcomeUnknownError:
             return False
         while (applied := self.replica.applied_index) < index:
             with self.clock.move_on_after(CATCH_UP_TIMEOUT_S):
@@ -231,5 +231,5 @@ class StateDivergence:
             if successor not in result.diverged and self._replica.leader_id == self._me:
                 try:
                     await self._replica.transfer_leadership(successor)
-                except (ChangeRefusedError, NotLeaderError):
+                except ChangeRefusedError, NotLeaderError:
                     continue

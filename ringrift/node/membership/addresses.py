@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import psutil
 
@@ -34,7 +34,6 @@ MAX_BACKOFF_S = 30.0
 MAX_TAILSCALE_BACKOFF_S = 600.0
 """Maximum backoff for an address that is known only from Tailscale."""
 
-_K = TypeVar("_K")
 _TRUST: dict[Source, int] = {
     "members": 4,
     "static": 3,
@@ -213,7 +212,7 @@ class AddressBook:
         self._nodes = {node: by_address for node, by_address in self._nodes.items() if by_address}
 
 
-def _select_evictions(entries: Iterable[tuple[_K, _Entry]], count: int) -> list[_K]:
+def _select_evictions[K](entries: Iterable[tuple[K, _Entry]], count: int) -> list[K]:
     """Return the keys of the `count` lowest-priority entries."""
     return [key for key, _ in sorted(entries, key=lambda item: item[1].eviction_key())[:count]]
 
@@ -332,7 +331,7 @@ def parse_nearby_address(text: str) -> str | None:
         address = ipaddress.ip_address(text)
     except ValueError:
         return None
-    if address.version == 6:
+    if isinstance(address, ipaddress.IPv6Address):
         address = address.ipv4_mapped or address
     is_private = any(address in network for network in (*_PRIVATE, *_TAILSCALE))
     return str(address) if is_private or address.is_loopback or address.is_link_local else None

@@ -12,7 +12,7 @@ relays.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from ringrift.cluster.state.members import Member
 from ringrift.wire.peer import MemberUpdate, SoftState, SoftStateUpdate, Status
@@ -77,20 +77,18 @@ class MemberStates:
         return "known"
 
 
-T = TypeVar("T")
-
 BroadcastKey = tuple[str, str]
 """The IDs of the node that a broadcast describes and of the node that created the broadcast."""
 
 
 @dataclass(slots=True)
-class _Broadcast(Generic[T]):
+class _Broadcast[T]:
     item: T
     remaining: int
     sent: dict[str, int] = field(default_factory=dict[str, int])
 
 
-class BroadcastQueue(Generic[T]):
+class BroadcastQueue[T]:
     """A queue of gossip broadcasts with limited retransmission.
 
     Each broadcast is sent once to a bounded number of peers. It is also sent `repeats` times

@@ -127,7 +127,7 @@ def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
 def _describe_machine(machine: _Machine) -> TailnetMachine:
     try:
         expires_at = datetime.fromisoformat(machine.key_expiry or "").timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         expires_at = None
     # Unlike Tailscale's public relays, a peer relay is the tailnet's own and is not throttled.
     has_fast_path = bool(machine.direct_address or machine.peer_relay)

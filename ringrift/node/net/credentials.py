@@ -100,7 +100,7 @@ class Credentials:
         end = min(certificate.not_valid_after_utc for certificate in self.chain)
         return (end - now) / dt.timedelta(days=1)
 
-    def with_chain(self, chain: bytes) -> "Credentials":
+    def with_chain(self, chain: bytes) -> Credentials:
         """Return a copy with a renewed PEM certificate chain.
 
         Raises:
@@ -541,7 +541,7 @@ async def send_peer_request(
         return content
     try:
         message = json_decoder(ErrorView).decode(content).error
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         message = f"{node} returned HTTP status {response.status_code}"
     raise RenewalError(message, response.status_code)
 

@@ -93,7 +93,7 @@ class LeaderApi:
                 link.send(p.Proposed(request_id, done.index, _encode_result(done.result)))
         except NotLeaderError as error:
             link.send(p.RequestFailed(request_id, "not_leader", error.leader_id))
-        except (OutcomeUnknownError, ReplicaStoppedError):
+        except OutcomeUnknownError, ReplicaStoppedError:
             link.send(p.RequestFailed(request_id, "unknown"))
         except CommandError as error:
             link.send(p.RequestFailed(request_id, "refused", None, str(error)[:500]))

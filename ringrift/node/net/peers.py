@@ -273,7 +273,7 @@ class NodeAddress:
     @staticmethod
     def from_settings(
         settings: PeersSettings, port: int, extra_hosts: Sequence[str] = ()
-    ) -> "NodeAddress":
+    ) -> NodeAddress:
         """Resolve the settings for a node that listens on `port`. Blocks briefly.
 
         `extra_hosts` are advertised before the interface addresses, unless `peers.advertise` is

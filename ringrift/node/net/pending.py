@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -16,11 +16,8 @@ class Response(Protocol):
     def request(self) -> int: ...
 
 
-R = TypeVar("R", bound=Response)
-
-
 @dataclass(slots=True)
-class PendingRequest(Generic[R]):
+class PendingRequest[R: Response]:
     """An outstanding request. If `finished` is set without a `response`, the link has closed."""
 
     id: int
@@ -29,7 +26,7 @@ class PendingRequest(Generic[R]):
     response: R | None = None
 
 
-class PendingRequests(Generic[R]):
+class PendingRequests[R: Response]:
     """The outstanding requests of one protocol. Callers apply their own timeouts."""
 
     def __init__(self) -> None:

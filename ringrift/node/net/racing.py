@@ -1,7 +1,6 @@
 """Try a peer's addresses in a staggered race, as in Happy Eyeballs (RFC 8305)."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 import trio
 
@@ -11,10 +10,8 @@ from ringrift.node.membership.addresses import Address
 STAGGER_S = 0.5
 """An address's head start. It covers the TCP and TLS handshakes between continents."""
 
-T = TypeVar("T")
 
-
-async def race_addresses(
+async def race_addresses[T](
     addresses: Sequence[Address], attempt: Callable[[Address], Awaitable[T | None]], clock: Clock
 ) -> T | None:
     """Return the first result that is not None. Other results are closed if they are streams.

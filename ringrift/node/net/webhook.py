@@ -70,7 +70,7 @@ def parse_retry_after(header: str, now_s: float) -> float:
         return float(header)
     try:
         return max(0.0, parsedate_to_datetime(header).timestamp() - now_s)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 

@@ -15,14 +15,13 @@ final chunk is acknowledged after the snapshot is installed.
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ringrift.base.quorum import count_quorum
 from ringrift.node.raft.ready import MemoryLog, Outbox, ReadState
 from ringrift.node.raft.timing import Timing
 from ringrift.wire.raft import Append, AppendReply, Entry, SnapshotChunk, TimeoutNow
 
-N = TypeVar("N", int, float)
 MAX_IN_FLIGHT = 8
 """Maximum number of unacknowledged non-empty appends per follower."""
 
@@ -419,7 +418,9 @@ class LeaderState:
         last_contact = self._compute_quorum_value(now, lambda follower: follower.last_contact)
         return last_contact >= now - self._timing.leader_timeout
 
-    def _compute_quorum_value(self, own_value: N, get_value: Callable[[Progress], N]) -> N:
+    def _compute_quorum_value[N: (int, float)](
+        self, own_value: N, get_value: Callable[[Progress], N]
+    ) -> N:
         """Return the highest value that a quorum of voters has reached."""
         voters = self._log.voters
         values = [

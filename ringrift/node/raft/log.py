@@ -188,7 +188,7 @@ class Log:
         sealed: int,
         cut_after: int | None = None,
         segment_bytes: int = SEGMENT_BYTES,
-    ) -> "Log":
+    ) -> Log:
         """Open and verify the log, truncate any torn write and sync the rest.
 
         Args:

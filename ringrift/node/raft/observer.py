@@ -105,7 +105,7 @@ class ObserverCore:
                 if message.opening:
                     self._loader = None
                 yield from self._apply_entries(message)
-        except (FeedError, SnapshotError):
+        except FeedError, SnapshotError:
             self.reset_stream()
             raise
 
@@ -121,7 +121,7 @@ class ObserverCore:
                 previous = entry.index
                 if entry.index > self.state.index:
                     batch.applied.append(self._apply_entry(entry))
-            except (FeedError, CommandError):
+            except FeedError, CommandError:
                 yield batch
                 raise
             if len(batch.applied) == APPLY_BATCH_ENTRIES:

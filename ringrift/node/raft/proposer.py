@@ -90,5 +90,5 @@ class Proposer:
         while True:
             try:
                 return await self._log.commit(session, seq, command)
-            except (NotLeaderError, OutcomeUnknownError):
+            except NotLeaderError, OutcomeUnknownError:
                 await self._clock.sleep(RETRY_INTERVAL_S)

@@ -128,7 +128,7 @@ class Replica(Protocol):
         """
         return self.state
 
-    def feed(self, after_index: int) -> "EntryCursor":
+    def feed(self, after_index: int) -> EntryCursor:
         """Return a cursor over all entries applied after `after_index`, including future ones.
 
         All cursors share one bounded window, which initially starts at the newest snapshot on disk.

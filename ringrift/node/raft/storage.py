@@ -261,7 +261,7 @@ class Storage:
     @staticmethod
     def recover(
         disk: Disk, cluster_id: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
-    ) -> "tuple[Storage, RecoveredState]":
+    ) -> tuple[Storage, RecoveredState]:
         """Run `recover_in_steps` to completion."""
         return next(filter(None, recover_in_steps(disk, cluster_id, node_id, segment_bytes)))
 

@@ -208,7 +208,7 @@ class Voter(Replica):
         cluster_id: str,
         initial_voters: Voters = (),
         limits: Limits | None = None,
-    ) -> "Voter":
+    ) -> Voter:
         """Recover a voter from `disk`, bootstrapping it with `initial_voters` if it is empty.
 
         Raises:

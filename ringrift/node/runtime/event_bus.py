@@ -4,17 +4,14 @@ A slow subscriber loses its oldest events, which are counted.
 """
 
 from collections import deque
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-class Subscription(Generic[T]):
+class Subscription[T]:
     """An async iterator over a bounded event queue. `dropped` counts events lost to overflow."""
 
-    def __init__(self, bus: "EventBus[T]", capacity: int) -> None:
+    def __init__(self, bus: EventBus[T], capacity: int) -> None:
         self._bus = bus
         self._queue: deque[T] = deque(maxlen=capacity)
         self._arrived = trio.Event()
@@ -28,13 +25,13 @@ class Subscription(Generic[T]):
         self._arrived.set()
         return full
 
-    def __enter__(self) -> "Subscription[T]":
+    def __enter__(self) -> Subscription[T]:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._bus.unsubscribe(self)
 
-    def __aiter__(self) -> "Subscription[T]":
+    def __aiter__(self) -> Subscription[T]:
         return self
 
     async def __anext__(self) -> T:
@@ -45,7 +42,7 @@ class Subscription(Generic[T]):
         return self._queue.popleft()
 
 
-class EventBus(Generic[T]):
+class EventBus[T]:
     """A bus that delivers each event to all current subscribers."""
 
     def __init__(self, capacity: int) -> None:

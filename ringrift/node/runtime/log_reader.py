@@ -45,7 +45,7 @@ class Position(NamedTuple):
         return f"{self.file}-{self.offset}-{self.line}"
 
     @staticmethod
-    def parse(text: str) -> "Position":
+    def parse(text: str) -> Position:
         """Parse the output of `str`. Raise `ValueError` if it is invalid."""
         match = re.fullmatch(r"([0-9a-f]{1,16})-([0-9]{1,15})-([0-9]{1,9})", text)
         if match is None:

@@ -144,7 +144,7 @@ class RestartPolicy:
     crash_loop_failures: int = 5
 
     @staticmethod
-    def from_settings(settings: NodeSettings) -> "RestartPolicy":
+    def from_settings(settings: NodeSettings) -> RestartPolicy:
         """Build the policy from the `[node]` settings."""
         return RestartPolicy(
             first_s=settings.restart_backoff_s,

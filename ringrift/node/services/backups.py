@@ -4,7 +4,6 @@ import os
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from functools import partial
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -24,8 +23,6 @@ from ringrift.wire.reports import BackupReport, NodeReport
 
 MAX_THREADS = MAX_CONCURRENT_REQUESTS + 4
 """Leaves threads for the recovery of lost files during a backup."""
-
-T = TypeVar("T")
 
 
 class Backups(Service):
@@ -106,7 +103,7 @@ class Backups(Service):
         ]
         return service
 
-    async def _run_in_thread(self, function: Callable[[], T], /) -> T:
+    async def _run_in_thread[T](self, function: Callable[[], T], /) -> T:
         # A slow or hung destination must not delay shutdown or peer transfers. All writes are
         # atomic, so abandoning the thread is safe.
         return await trio.to_thread.run_sync(

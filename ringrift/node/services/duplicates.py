@@ -49,7 +49,7 @@ class Location(msgspec.Struct, frozen=True):
     path: str
     inode: int
 
-    def is_copy_of(self, other: "Location") -> bool:
+    def is_copy_of(self, other: Location) -> bool:
         """Return whether the directory was copied, as opposed to renamed or mounted again."""
         moved = (self.host, self.path) != (other.host, other.path)
         return self.node == other.node and moved and self.inode != other.inode
@@ -144,7 +144,7 @@ class DuplicateCheck(Service):
         here = Location(self._node.me, socket.gethostname(), str(path), path.stat().st_ino)
         try:
             return here, json_decoder(Location).decode((path / LOCATION_FILE).read_bytes())
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return here, None
 
     def _save(self, location: Location) -> None:
@@ -165,5 +165,5 @@ class DuplicateCheck(Service):
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.settimeout(REQUEST_TIMEOUT_S)
                 return True, connection.connect_ex(str(paths.socket)) == 0
-        except (OSError, PathError):
+        except OSError, PathError:
             return False, False

@@ -278,7 +278,7 @@ class ClaimDirectory:
             if not record.is_running():
                 return False
             os.killpg(record.pid, number)
-        except (FileNotFoundError, msgspec.DecodeError, psutil.NoSuchProcess, ProcessLookupError):
+        except FileNotFoundError, msgspec.DecodeError, psutil.NoSuchProcess, ProcessLookupError:
             return False  # The record is incomplete, or the process has exited.
         except PermissionError:
             return False  # macOS raises this for a zombie process.
@@ -314,7 +314,7 @@ def _has_claim_layout(directory: Path) -> bool:
     """Distinguish a claim directory from a user directory, such as `work/2025-10`."""
     try:
         names = {path.name for path in directory.iterdir()}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return PROCESS_FILE in names or names <= {OUTPUT_DIRECTORY}
 

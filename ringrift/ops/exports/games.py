@@ -105,7 +105,7 @@ def _read_selected(
     result: ExportResult,
     reporter: Reporter,
     skip_missing: bool,
-) -> "Iterator[tuple[ShardView, ShardHeader, GameRecord]]":
+) -> Iterator[tuple[ShardView, ShardHeader, GameRecord]]:
     total = sum(each.games for each in selected)
     for each in selected:
         try:

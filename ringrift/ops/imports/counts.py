@@ -33,7 +33,7 @@ class GameCounts:
     def read(self) -> int:
         return self.imported.total() + self.duplicate + self.rejected.total()
 
-    def add(self, other: "GameCounts") -> None:
+    def add(self, other: GameCounts) -> None:
         """Add the counts of another file."""
         self.imported += other.imported
         self.completed += other.completed

@@ -57,7 +57,7 @@ class MatchPlan:
         """The opponent's hash, or its name if it is not a model."""
         return self.opponent if isinstance(self.opponent, str) else self.opponent.sha256
 
-    def list_seatings(self) -> list["MatchPlan"]:
+    def list_seatings(self) -> list[MatchPlan]:
         """Return the matches needed to compare the candidate with its opponent.
 
         With more than two players the roles are not symmetric, so two models play a second match

@@ -18,7 +18,7 @@ if TYPE_CHECKING:  # Commands that contact no node must not pay for importing ht
 
 def locate_addresses(
     profile: str | None, data: Path | None, url: str | None, warn: Warn, need: Need = Need.ACCESS
-) -> "list[Address]":
+) -> list[Address]:
     """Return the preferred address, followed by the failover candidates.
 
     Only an operator or viewer without `url` has candidates.
@@ -40,7 +40,7 @@ def is_user_directory(directory: Path) -> bool:
     return holds_user_credentials(NodePaths(directory))
 
 
-def remember_address(address: "Address", status: "StatusView | None" = None) -> None:
+def remember_address(address: Address, status: StatusView | None = None) -> None:
     """Make a working address an operator's or viewer's default. Other addresses are ignored.
 
     Args:

@@ -5,7 +5,6 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from ringrift.client import Address, Client, ClientError, NotRunningError, RefusedError, Remote
 from ringrift.client.known_nodes import list_candidate_urls, list_fallback_urls
@@ -15,8 +14,6 @@ from ringrift.registry.connection.addresses import remember_address
 from ringrift.settings.directory import NodePaths
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.views import StatusView
-
-T = TypeVar("T")
 
 
 class NodeConnection:
@@ -76,7 +73,7 @@ class NodeConnection:
         self._connected_at = self._now()
         return client
 
-    def read(self, request: Callable[[Client], T]) -> T:
+    def read[T](self, request: Callable[[Client], T]) -> T:
         """Send a read-only request, and repeat it once if the node fails and another is available.
 
         Raises:

@@ -56,9 +56,7 @@ class UnplayableError(Exception):
         self.code = code
 
 
-def choose_move(
-    request: MoveRequest, models: Mapping[str, "Model"], deadline: Deadline
-) -> MoveReply:
+def choose_move(request: MoveRequest, models: Mapping[str, Model], deadline: Deadline) -> MoveReply:
     """Return a move that the caller accepts. Raises `UnplayableError`."""
     started = time.perf_counter()
     state = request.game_state
@@ -105,7 +103,7 @@ def choose_move(
 
 
 def evaluate_position(
-    request: EvaluationRequest, models: Mapping[str, "Model"], deadline: Deadline
+    request: EvaluationRequest, models: Mapping[str, Model], deadline: Deadline
 ) -> PositionEvaluation:
     """Return each seat's margin and probability of winning. Raises `UnplayableError`."""
     state = request.game_state
@@ -130,7 +128,7 @@ def describe_evaluation(
 
 
 def score_position(
-    request: EvaluationRequest, models: Mapping[str, "Model"], deadline: Deadline
+    request: EvaluationRequest, models: Mapping[str, Model], deadline: Deadline
 ) -> Score:
     """Return one seat's probability of winning. Raises `UnplayableError`."""
     wins = _estimate_wins(request.game_state, models, deadline)
@@ -140,7 +138,7 @@ def score_position(
     return Score(wins[seat - 1], {"win_probability": wins[seat - 1]})
 
 
-def warm_up(model: "Model") -> None:
+def warm_up(model: Model) -> None:
     """Load or compile the kernels that requests need, so that the first request is not slow."""
     game = model.new_game()
     model.analyzers.analyze(game, Level(simulations=2, temperature=1.0), 0, Deadline())
@@ -167,7 +165,7 @@ def _load_late_kernels(t: Tables) -> None:
 
 
 def _estimate_wins(
-    state: GameState, models: Mapping[str, "Model"], deadline: Deadline
+    state: GameState, models: Mapping[str, Model], deadline: Deadline
 ) -> tuple[float, ...]:
     seats = range(1, len(state.players) + 1)
     if state.winner in seats:
@@ -180,7 +178,7 @@ def _estimate_wins(
     return analysis.win_probabilities
 
 
-def _prepare(state: GameState, models: Mapping[str, "Model"]) -> tuple["Model", WebPosition]:
+def _prepare(state: GameState, models: Mapping[str, Model]) -> tuple[Model, WebPosition]:
     config = get_config_name(state)
     if config not in models:
         raise UnplayableError(

@@ -53,7 +53,7 @@ class WebPosition:
             return self.with_line_length(MAX_LINE_LENGTH).game
         return self.game
 
-    def with_line_length(self, length: int) -> "WebPosition":
+    def with_line_length(self, length: int) -> WebPosition:
         t = self.game.tables
         tables = tables_for(
             Config.parse(self.game.config),

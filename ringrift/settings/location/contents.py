@@ -17,7 +17,7 @@ def holds_user_credentials(paths: NodePaths) -> bool:
 
     try:
         chain = certificates.read_certificates((paths.tls / "node.pem").read_bytes())
-    except (OSError, certificates.CertificateError):
+    except OSError, certificates.CertificateError:
         return False
     return not certificates.is_node_certificate(chain[0])
 

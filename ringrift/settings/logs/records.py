@@ -31,7 +31,7 @@ def decode_record(record: bytes, min_level: LogLevel = "debug") -> list[LogLineV
     text = record.decode(errors="replace").rstrip("\n")
     try:
         fields: object = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict):
         fields = {"level": "warning", "logger": "log", "event": f"damaged record: {text}"}
@@ -86,7 +86,7 @@ def supports_color(stream: TextIO) -> bool:
 def _format_time(at: float | None, zone: tzinfo | None) -> str:
     try:
         return "-" if at is None else f"{datetime.fromtimestamp(at, zone):%Y-%m-%d %H:%M:%S}"
-    except (ValueError, OverflowError, OSError):  # Another node may report any number.
+    except ValueError, OverflowError, OSError:  # Another node may report any number.
         return "-"
 
 
@@ -102,5 +102,5 @@ def _parse_level(level: object) -> LogLevel:
 def _parse_timestamp(timestamp: object) -> float | None:
     try:
         return datetime.fromisoformat(str(timestamp)).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

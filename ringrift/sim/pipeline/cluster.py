@@ -36,7 +36,7 @@ class Cluster:
     counts: PipelineCounts
     log: Log
     rng: random.Random
-    nodes: dict[str, "Node"] = field(default_factory=dict[str, "Node"])
+    nodes: dict[str, Node] = field(default_factory=dict[str, "Node"])
 
     @property
     def now(self) -> float:
@@ -47,13 +47,13 @@ class Cluster:
         return self.log.state
 
     @property
-    def leader(self) -> "Node":
+    def leader(self) -> Node:
         return self.nodes[self.log.leader]
 
     def draw_hex(self, digits: int = 64) -> str:
         return f"{self.rng.getrandbits(4 * digits):0{digits}x}"
 
-    def list_running(self) -> list["Node"]:
+    def list_running(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.is_running]
 
     def find_unreachable(self) -> frozenset[str]:

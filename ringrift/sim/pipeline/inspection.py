@@ -1,6 +1,6 @@
 """Check that the state can be saved, loaded and displayed, and compute the cluster's health."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -22,8 +22,6 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import ProblemView
 
 STATE_BUDGET_BYTES: Final = MAX_STATE_BYTES // 2
-
-V = TypeVar("V", bound=msgspec.Struct)
 
 
 class _NoHistory:
@@ -75,7 +73,7 @@ class Inspector:
         self._check_decodes(build_status_view(state, leader.models, process, observed, problems))
         return problems
 
-    def _check_decodes(self, view: V) -> V:
+    def _check_decodes[V: msgspec.Struct](self, view: V) -> V:
         try:
             return json_decoder(type(view)).decode(msgspec.json.encode(view))
         except (msgspec.DecodeError, OverflowError) as error:

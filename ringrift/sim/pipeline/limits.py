@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 from msgspec import inspect
@@ -13,11 +13,10 @@ LIMIT_FLOATS: Final = (math.nan, math.inf, -1e308, 1e308, 5e-324, 0.0)
 MAX_GENERATED_LENGTH: Final = 999
 MAX_GENERATED_ITEMS: Final = 8
 
-S = TypeVar("S", bound=msgspec.Struct)
 _get_type_info = cache(inspect.type_info)
 
 
-def list_limit_variants(value: S) -> list[tuple[str, S]]:
+def list_limit_variants[S: msgspec.Struct](value: S) -> list[tuple[str, S]]:
     """Return (description, copy) for each limit value of each field, including nested fields."""
     return list(_vary(value, _get_type_info(type(value)), type(value).__name__))
 

@@ -76,7 +76,9 @@ def _add_result(
     return MatchTotals(
         member=task.member,
         opponent=task.opponent,
-        histogram=histogram if before is None else tuple(map(add, before.histogram, histogram)),
+        histogram=histogram
+        if before is None
+        else tuple(map(add, before.histogram, histogram, strict=False)),
         distinct_openings=result.distinct_openings + (before.distinct_openings if before else 0),
         distinct_games=result.distinct_games + (before.distinct_games if before else 0),
     )

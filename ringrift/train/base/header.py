@@ -134,5 +134,5 @@ def _read_trunk_spec(path: Path) -> _TrunkSpec | None:
             length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
             header = cast(dict[str, Any], json.loads(file.read(min(length, MAX_HEADER_BYTES))))
         return convert(json.loads(header["__metadata__"]["ringrift"])["architecture"], _TrunkSpec)
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return None

@@ -131,7 +131,7 @@ def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
     def try_query(query: Callable[[], Any]) -> Any:
         try:
             return query()
-        except (library.NVMLError, AttributeError):  # Newer bindings drop deprecated functions.
+        except library.NVMLError, AttributeError:  # Newer bindings drop deprecated functions.
             return None
 
     memory = try_query(lambda: library.nvmlDeviceGetMemoryInfo(handle))

@@ -59,7 +59,7 @@ def _stop_thread_pool_before_fork() -> None:
     try:
         runtime = ctypes.CDLL("libgomp.so.1", mode=os.RTLD_NOLOAD)
         pause = runtime.omp_pause_resource_all
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return
     os.register_at_fork(before=lambda: pause(_OMP_PAUSE_SOFT))
 

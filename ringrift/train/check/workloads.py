@@ -6,7 +6,7 @@ The jobs take the path of real jobs, with the options that workers use.
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -56,7 +56,6 @@ _UPDATE_TOLERANCE: Final = 0.1
 """Adam scales tiny gradients up to full steps, so it amplifies their rounding errors."""
 
 RunJob = Callable[[JobSpec, JobContext], Finished]
-R = TypeVar("R")
 
 
 class Workloads:
@@ -137,7 +136,7 @@ class Workloads:
         outputs = tuple(np.concatenate(_evaluate(evaluator, _CONFIG)).tolist())
         yield Answer("the trained model's output", "", outputs, _LOSS_TOLERANCE)
 
-    def _run(self, job: JobSpec, result_type: type[R]) -> R:
+    def _run[R](self, job: JobSpec, result_type: type[R]) -> R:
         lines: list[JobLine] = []
         finished = self._run_job(job, JobContext(time.monotonic, lines.append, lambda: False))
         self.shards = [line for line in lines if isinstance(line, ShardWritten)]

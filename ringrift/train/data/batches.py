@@ -62,7 +62,7 @@ class PolicyTargets:
     policy: Tensor
     weight: Tensor
 
-    def to(self, device: torch.device) -> "PolicyTargets":
+    def to(self, device: torch.device) -> PolicyTargets:
         return PolicyTargets(*(upload(getattr(self, field.name), device) for field in fields(self)))
 
 
@@ -90,7 +90,7 @@ class Batch:
     def rows(self) -> int:
         return len(self.planes)
 
-    def to(self, device: torch.device) -> "Batch":
+    def to(self, device: torch.device) -> Batch:
         """Return the batch on `device`, without waiting for a copy to a GPU."""
         tensors = {name: upload(getattr(self, name), device) for name in _TENSOR_FIELDS}
         return Batch(policy=self.policy.to(device), **tensors)

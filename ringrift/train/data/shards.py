@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import numpy as np
@@ -134,10 +134,7 @@ def unpack_rows(packed: PackedRows, players: int) -> tuple[DecisionRow, ...]:
     )
 
 
-P = TypeVar("P", bound=msgspec.Struct)
-
-
-def pack_as(kind: type[P], game: object) -> P:
+def pack_as[P: msgspec.Struct](kind: type[P], game: object) -> P:
     """Copy the fields of `game` into a `kind` struct, with the decisions in columnar form."""
     fields = {name: getattr(game, name) for name in kind.__struct_fields__}
     return kind(**fields | {"rows": pack_rows(fields["rows"])})

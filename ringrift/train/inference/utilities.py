@@ -33,4 +33,4 @@ def compute_utilities(win_logits: Floats, rank_logits: Floats | None) -> tuple[F
 
 def _softmax(logits: Floats) -> Floats:
     odds = np.exp(logits - logits.max(axis=-1, keepdims=True))
-    return odds / odds.sum(axis=-1, keepdims=True)
+    return np.divide(odds, odds.sum(axis=-1, keepdims=True))

@@ -60,7 +60,8 @@ def _build_cut_table(is_hex: bool) -> NDArray[np.bool_]:
     adjacent = (np.abs(steps).max(axis=2) <= 1) & (lengths <= 1)
     center = len(offsets) // 2
     is_open = (np.arange(512)[:, None] >> np.arange(9) & 1 == 1) & (np.arange(9) != center)
-    connected = np.linalg.matrix_power(adjacent & is_open[:, None] & is_open[:, :, None], 8)
+    links: NDArray[np.bool_] = adjacent & is_open[:, None] & is_open[:, :, None]
+    connected = np.linalg.matrix_power(links, 8)
     neighbors = is_open & adjacent[center]
     apart = neighbors[:, None] & neighbors[:, :, None] & ~connected
     return apart.any(axis=(1, 2)) | ~neighbors.any(axis=1)

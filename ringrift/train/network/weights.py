@@ -8,7 +8,7 @@ with a mismatched board, size or encoding are rejected, never adapted.
 
 import json
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 import numpy as np
@@ -273,9 +273,6 @@ class CheckpointInfo(msgspec.Struct, frozen=True, kw_only=True):
     loss_spikes: int = 0
 
 
-Facts = TypeVar("Facts", TrainingStateInfo, CheckpointInfo)
-
-
 def save_state(directory: Path, tensors: dict[str, Tensor], facts: TrainingStateInfo) -> Artifact:
     """Save optimizer state as `<sha256>.state` and return the file's path and hash."""
     content = _serialize_state(tensors, facts)
@@ -313,7 +310,7 @@ def _serialize_state(
     return save(_make_contiguous(tensors) | {_METADATA_TENSOR: torch.tensor(text)})
 
 
-def _read_state(
+def _read_state[Facts: (TrainingStateInfo, CheckpointInfo)](
     path: Path, sha256: str | None, kind: type[Facts]
 ) -> tuple[dict[str, Tensor], Facts]:
     try:

@@ -64,7 +64,7 @@ class OnnxNetwork:
             )
 
     @classmethod
-    def read(cls, path: Path) -> "OnnxNetwork":
+    def read(cls, path: Path) -> OnnxNetwork:
         """Open a file. Raises `OnnxError`."""
         try:
             return cls(read_bounded(path, MAX_ARTIFACT_BYTES), os.fspath(path))

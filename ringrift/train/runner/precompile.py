@@ -162,7 +162,7 @@ class _CompileProgress:
         self._finished, self._lock = threading.Event(), threading.Lock()
         self._thread = threading.Thread(target=self._watch_cache, daemon=True)
 
-    def __enter__(self) -> "_CompileProgress":
+    def __enter__(self) -> _CompileProgress:
         self._thread.start()
         return self
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Protocol, TypeVar, cast, get_args, runtime_checkable
+from typing import Protocol, cast, get_args, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,8 +35,6 @@ C_SCALE = 1.0
 
 _RULES = get_args(SearchRule)
 _SALT_MASK = 0xFFFF_FFFF_FFFF_FFFF
-
-R = TypeVar("R")
 
 
 class SearchEvaluator(Protocol):
@@ -414,7 +412,7 @@ class Search:
             ),
         )
 
-    def _run_parallel(self, count: int, task: Callable[[SearchScratch, int, int], R]) -> list[R]:
+    def _run_parallel[R](self, count: int, task: Callable[[SearchScratch, int, int], R]) -> list[R]:
         """Split [0, count) into one range per thread and map `task` over the ranges."""
         if self._pool is None:
             return [task(self._scratches[0], 0, count)]

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
@@ -20,7 +20,6 @@ from ringrift.train.base.cuda import upload
 
 # PyTorch's type stubs for this module are incomplete.
 processes = cast(Any, torch.distributed)
-T = TypeVar("T")
 
 _COLLECTIVE_TIMEOUT = timedelta(days=7)
 """Collectives effectively never time out: the job process stops all local ranks if one fails."""
@@ -65,7 +64,7 @@ class ProcessGroup:
         processes.all_reduce(flags)
         return bool(flags.item() > 0)
 
-    def broadcast(self, value: T) -> T:
+    def broadcast[T](self, value: T) -> T:
         """Return rank 0's `value` on every rank."""
         if self.size == 1:
             return value

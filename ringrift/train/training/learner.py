@@ -320,7 +320,9 @@ class Learner:
             return
         if self._parallel is None:
             # All ranks load the same weights, and `GroupBatchNorm` keeps the buffers equal.
-            self._parallel = DistributedDataParallel(self.network, forward_sync_buffers=False, init_sync=False)
+            self._parallel = DistributedDataParallel(
+                self.network, forward_sync_buffers=False, init_sync=False
+            )
         with nullcontext() if is_last else self._parallel.no_sync():
             yield self._parallel
 

@@ -142,7 +142,7 @@ def _read_messages(
 
 
 @contextmanager
-def open_process_group() -> "Generator[ProcessGroup]":
+def open_process_group() -> Generator[ProcessGroup]:
     """Join the process group created by `train_on_gpus`, or yield a single-process group.
 
     Raises:

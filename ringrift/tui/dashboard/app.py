@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from textual import events
 from textual.app import ComposeResult
@@ -33,8 +33,6 @@ from ringrift.tui.dashboard.widgets.palette import Palette
 from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.terminal import TerminalApp
 from ringrift.wire.views import StatusView
-
-T = TypeVar("T")
 
 ANIMATION_INTERVAL_S: Final = 0.4
 MAX_LOADING_WAIT_S: Final = 2.0
@@ -227,7 +225,7 @@ class Dashboard(TerminalApp):
             case None:
                 pass
 
-    async def _open_dialog(
+    async def _open_dialog[T](
         self, dialog: Screen[T], on_result: Callable[[T | None], None] | None = None
     ) -> None:
         """Show a dialog and focus it before the next key is handled."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ringrift.tui.dashboard.queries import Query, query_model
 from ringrift.tui.dashboard.state import ClusterData
@@ -10,8 +10,6 @@ from ringrift.tui.draw.lines import Line, stack
 from ringrift.tui.draw.table import Table, TableState, TableView
 from ringrift.wire.games import GameSummaryView
 from ringrift.wire.views import ModelView
-
-T = TypeVar("T")
 
 WIDE_COLUMNS: Final = 110
 VERY_WIDE_COLUMNS: Final = 170
@@ -100,7 +98,7 @@ class Frame:
         """The table that receives keys."""
         return self.tables.get(self.state.focus or "") or next(iter(self.tables.values()), None)
 
-    def fetch(self, query: Query[T]) -> T | None:
+    def fetch[T](self, query: Query[T]) -> T | None:
         """Return a query's latest result, and keep it updated while the page uses it."""
         self.queries.append(query)
         return self.data.get(query)
@@ -113,7 +111,7 @@ class Frame:
         models = () if view is None else view.models
         return next((each for each in models if each.sha256 == model.sha256), None)
 
-    def arrange(self, table: Table[T]) -> TableView[T]:
+    def arrange[T](self, table: Table[T]) -> TableView[T]:
         """Apply the user's sorting, filter and cursor to a table, and add it to the tab order."""
         view = TableView(table, self.state.tables.setdefault(table.name, TableState()))
         self.tables[table.name] = view

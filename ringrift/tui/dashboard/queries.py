@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -13,8 +13,6 @@ from ringrift.wire.details import NodeDetailView, WorkDetailView
 from ringrift.wire.games import GameSummaryView, GameView
 from ringrift.wire.logs import LogsView
 from ringrift.wire.views import DayView, EventView, ModelQuery, ModelsView, SettingsView, WorkView
-
-T = TypeVar("T")
 
 MAX_EVENTS: Final = 500
 MAX_LOG_LINES: Final = 2000
@@ -28,7 +26,7 @@ HISTORY_INTERVAL_S: Final = 60.0
 
 
 @dataclass(frozen=True)
-class Query(Generic[T]):
+class Query[T]:
     """A repeated request. Queries with the same name share their result.
 
     Attributes:

@@ -8,7 +8,7 @@ from typing import Any
 from ringrift.present.model_index import NO_MODELS, ModelIndex
 from ringrift.present.nodes import build_display_names
 from ringrift.present.text import UNKNOWN
-from ringrift.tui.dashboard.queries import MODELS, WORK, Query, T
+from ringrift.tui.dashboard.queries import MODELS, WORK, Query
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import (
     ConfigView,
@@ -47,7 +47,7 @@ class ClusterData:
     stale_s: float = 0.0
     failed_over: bool = False
 
-    def get(self, query: Query[T]) -> T | None:
+    def get[T](self, query: Query[T]) -> T | None:
         """Return the latest response to a query, if any."""
         return self.results.get(query)
 
@@ -55,7 +55,7 @@ class ClusterData:
     def _derived(self) -> dict[str, Any]:
         return {}
 
-    def memoize(self, name: str, compute: Callable[[], T]) -> T:
+    def memoize[T](self, name: str, compute: Callable[[], T]) -> T:
         """Compute a value once per snapshot, so that key presses do not repeat the work."""
         if name not in self._derived:
             self._derived[name] = compute()

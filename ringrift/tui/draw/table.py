@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -23,12 +23,11 @@ from ringrift.tui.draw.lines import (
     with_background,
 )
 
-T = TypeVar("T")
 SortValue = float | str | None
 
 
 @dataclass(frozen=True)
-class Column(Generic[T]):
+class Column[T]:
     """A table column.
 
     Attributes:
@@ -52,7 +51,7 @@ class Column(Generic[T]):
 
 
 @dataclass(frozen=True)
-class Folding(Generic[T]):
+class Folding[T]:
     """Replaces similar rows with one summary row, unless the table is sorted or filtered.
 
     Attributes:
@@ -67,7 +66,7 @@ class Folding(Generic[T]):
 
 
 @dataclass(frozen=True)
-class Table(Generic[T]):
+class Table[T]:
     """A table's definition and its rows in their default order.
 
     Attributes:
@@ -132,7 +131,7 @@ class FoldedRows(NamedTuple):
     rows: Sequence[Any]
 
 
-class TableView(Generic[T]):
+class TableView[T]:
     """A table arranged according to its state, with the operations that change that state."""
 
     def __init__(self, table: Table[T], state: TableState) -> None:
@@ -359,7 +358,7 @@ def _highlight(line: Line) -> Line:
     return with_background(lifted, theme.CURSOR_BACKGROUND)
 
 
-def _fit_columns(
+def _fit_columns[T](
     columns: Sequence[Column[T]], rows: Sequence[Sequence[Line]], width: int
 ) -> dict[int, int]:
     """Return the width of each column that fits, by column index."""

@@ -6,13 +6,11 @@ The engine cannot import training code, so the command line injects models as `A
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.player.levels import Level
-
-T = TypeVar("T")
 
 SIMULATION_LEVELS = (1, 4, 16, 64, 256, 1024, 4096)
 """The search budgets that the strength keys step through, unless a difficulty level is set."""
@@ -57,7 +55,7 @@ class Question:
 
 
 @dataclass(frozen=True, slots=True)
-class Job(Generic[T]):
+class Job[T]:
     """Slow work for another thread, and the callbacks that receive its result or its error."""
 
     work: Callable[[], T]

@@ -18,7 +18,7 @@ class Click:
     link: Link
     state: str
 
-    def is_slip_after(self, first: "Click") -> bool:
+    def is_slip_after(self, first: Click) -> bool:
         """Return whether this completes a double click, but would not repeat the first action."""
         is_near = self.y == first.y and abs(self.x - first.x) <= 1
         if not is_near or self.time_s - first.time_s > DOUBLE_CLICK_S:

@@ -43,7 +43,7 @@ class Position:
     can_swap: bool = False
 
     @staticmethod
-    def read(state: str) -> "Position":
+    def read(state: str) -> Position:
         """Parse state notation, which must already be valid."""
         _, board, _, *fields = state.split("|")
         value = dict(field.split("=", 1) for field in fields)

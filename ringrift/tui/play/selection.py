@@ -28,7 +28,7 @@ class Selection:
         at: The index of the highlighted move in the list.
     """
 
-    def __init__(self, session: Session, previous: "Selection | None" = None) -> None:
+    def __init__(self, session: Session, previous: Selection | None = None) -> None:
         self._session = session
         self.position = Position.read(session.game.state)
         board = self.position.board

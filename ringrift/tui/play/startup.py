@@ -164,7 +164,7 @@ def restore_session(
 
 
 @cache
-def open_builtin(config: str) -> "ModelAdvisor":
+def open_builtin(config: str) -> ModelAdvisor:
     """Return a configuration's built-in model, which needs no node. Raises EngineError."""
     try:
         return ModelAdvisor(ModelRegistry(list).resolve(builtin.NAME, config))

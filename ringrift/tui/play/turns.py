@@ -64,7 +64,7 @@ class Turn:
         return path
 
     @cached_property
-    def steps(self) -> list["Turn"]:
+    def steps(self) -> list[Turn]:
         """Each placement, jump, claim and payment, as a turn of one move."""
         return [
             replace(self, moves=(move,), rows=self.rows[at : at + 2], first=self.first + at)

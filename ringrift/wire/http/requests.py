@@ -1,7 +1,6 @@
 """Limit and decode HTTP requests, and build JSON responses, for any of the HTTP servers."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -10,9 +9,6 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.wire.views import ErrorView
-
-T = TypeVar("T")
-
 
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 
@@ -37,7 +33,7 @@ def json_response(body: object, status: int = 200) -> Response:
     return Response(msgspec.json.encode(body), status, media_type="application/json")
 
 
-def decode_body(decoder: msgspec.json.Decoder[T], body: bytes | msgspec.Raw, expected: str) -> T:
+def decode_body[T](decoder: msgspec.json.Decoder[T], body: bytes | msgspec.Raw, expected: str) -> T:
     """Decode a JSON body. Raises `RequestError`, naming the `expected` kind of body."""
     try:
         return decoder.decode(body)
@@ -124,7 +120,7 @@ def parse_unsigned(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else None
 
 
-def parse_int_parameter(
+def parse_int_parameter[T](
     values: Iterable[str], name: str, *, default: T, low: int, high: int
 ) -> int | T:
     """Parse an integer query parameter that may appear at most once. Raises `RequestError`."""

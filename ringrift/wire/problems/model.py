@@ -47,7 +47,7 @@ class ProblemKind:
     report_after_s: float = 0.0
     escalate_after_s: float = math.inf
     clear_after_s: float = 0.0
-    root_causes: tuple["ProblemKind", ...] = ()
+    root_causes: tuple[ProblemKind, ...] = ()
     blocks_work: bool = False
     hides_others: bool = False
     check: str = "problems"

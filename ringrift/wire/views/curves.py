@@ -84,5 +84,5 @@ def build_curve(view: ModelsView, config: str | None = None) -> list[CurvePoint]
 def _format_time(at: float) -> str | None:
     try:
         return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    except (OverflowError, OSError, ValueError):  # A leader's clock was beyond the calendar.
+    except OverflowError, OSError, ValueError:  # A leader's clock was beyond the calendar.
         return None

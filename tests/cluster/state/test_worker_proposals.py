@@ -68,7 +68,7 @@ def propose_generated_commands(data: st.DataObject) -> None:
     worker = Worker()
     fields = list_template_fields()
     # Hypothesis favors the start of a list, but every field is equally likely to hide a bug.
-    rng = random.Random(data.draw(st.integers(0, 2**32), "seed"))
+    rng = random.Random(data.draw(st.integers(0, 2**32), label="seed"))
     for name, path, kind in rng.sample(fields, COMMANDS_PER_EXAMPLE):
         changes = [(path, kind)]
         if rng.random() < 0.3:

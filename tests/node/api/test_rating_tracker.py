@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -22,8 +21,6 @@ from ringrift.stats.promotion import HEURISTIC
 from ringrift.wire.views import ModelsView
 from tests.support.cluster.state.cluster import CONFIG, Ledger
 from tests.support.node.virtual_clock import VirtualClock
-
-T = TypeVar("T")
 
 
 class Site:
@@ -45,7 +42,7 @@ class Site:
         ratings._compute_ratings.cache_clear()
         monkeypatch.setattr(ratings, "estimate_jointly", count_and_solve)
 
-    async def _run_slowly(self, function: Callable[[], T]) -> T:
+    async def _run_slowly[T](self, function: Callable[[], T]) -> T:
         await trio.sleep(0.1)
         return function()
 

@@ -3,7 +3,6 @@
 import random
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TypeVar
 
 import pytest
 import trio
@@ -27,7 +26,6 @@ from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.virtual_clock import VirtualClock
 
 PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
-T = TypeVar("T")
 
 
 @pytest.mark.usefixtures("newest_format")
@@ -51,7 +49,7 @@ async def test_views_follow_the_applied_state(
     built: list[float] = []
     events: list[AnyEvent] = []
 
-    async def run_and_count(function: Callable[[], T]) -> T:
+    async def run_and_count[T](function: Callable[[], T]) -> T:
         built.append(clock.now())
         return function()
 

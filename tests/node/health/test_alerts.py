@@ -32,7 +32,7 @@ STARTED, ENDED = ("firing", "disk_full"), ("resolved", "disk_full")
 class Node:
     """An `AlertDriver` with fake views, peers and webhook."""
 
-    def __init__(self, fleet: "Fleet", name: str, min_severity: str) -> None:
+    def __init__(self, fleet: Fleet, name: str, min_severity: str) -> None:
         self.fleet, self.name, self.scope = fleet, name, trio.CancelScope()
         self.is_isolated = self.webhook_fails = False
         self.retry_after_s = 0.0

@@ -90,7 +90,7 @@ class Scenario:
     silent: bool = False
 
     @staticmethod
-    def create(rng: random.Random) -> "Scenario":
+    def create(rng: random.Random) -> Scenario:
         ledger = Ledger.bootstrap()
         ledger.register(1)
         scenario = Scenario(rng, make_machines(rng), ledger)

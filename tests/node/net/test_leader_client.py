@@ -73,7 +73,7 @@ class ClientNode:
         self.requests = self.client.requests
         self.client.connect(self, None)
 
-    def feed(self, after_index: int) -> "ClientNode":
+    def feed(self, after_index: int) -> ClientNode:
         return self
 
     async def wait_for_entries(self) -> None:

@@ -3,7 +3,6 @@
 import random
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 import pytest
 import trio
@@ -29,13 +28,12 @@ from tests.support.node.virtual_clock import VirtualClock
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 
-T = TypeVar("T")
 VOTERS = ("a", "b", "c")
 TIMING = TIMINGS["local"]
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
 
 
-async def run_inline(call: Callable[[], T]) -> T:
+async def run_inline[T](call: Callable[[], T]) -> T:
     await trio.sleep(0.001)
     return call()
 

@@ -31,7 +31,7 @@ async def _hello(_: Request) -> PlainTextResponse:
 class TlsNode:
     """A node with a mesh and a peer port that records received messages."""
 
-    def __init__(self, name: str, certificates: Certificates, *wanted: "TlsNode") -> None:
+    def __init__(self, name: str, certificates: Certificates, *wanted: TlsNode) -> None:
         self.name = name
         self.received: list[tuple[str, p.PeerMessage]] = []
         self.message_arrived = trio.Event()

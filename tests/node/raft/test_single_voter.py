@@ -3,7 +3,6 @@
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 from unittest.mock import Mock
 
 import pytest
@@ -34,7 +33,6 @@ from tests.support.replacing import ConstantPatcher
 
 pytestmark = pytest.mark.usefixtures("newest_format")
 
-T = TypeVar("T")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
 
 
@@ -53,7 +51,7 @@ class CountingDisk(MemoryDisk):
         super().fsync(name)
 
 
-async def run_with_delay(call: Callable[[], T]) -> T:
+async def run_with_delay[T](call: Callable[[], T]) -> T:
     """Run a call after a virtual delay, so that proposals queue up behind it."""
     await trio.sleep(0.01)
     return call()
@@ -369,7 +367,7 @@ async def test_slow_disk_does_not_trigger_election(
 ) -> None:
     slow = 0.01
 
-    async def slowly(call: Callable[[], T]) -> T:
+    async def slowly[T](call: Callable[[], T]) -> T:
         await trio.sleep(slow)
         return call()
 

@@ -60,7 +60,7 @@ class Model:
         named = [e.voters for e in self.upto(index) if e.voters is not None]
         return named[-1] if named else self.base.voters
 
-    def apply_write(self, ready: Ready) -> "Model":
+    def apply_write(self, ready: Ready) -> Model:
         after = replace(self, hard=ready.hard_state or self.hard)
         if ready.truncate_after is not None:
             synced = min(self.synced, ready.truncate_after)

@@ -153,7 +153,7 @@ make_runner(Path(sys.argv[1])).run_until_signal()
 """
 
 
-def start_learn_process(directory: Path) -> "subprocess.Popen[bytes]":
+def start_learn_process(directory: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", PARENT, str(directory)])
 
 
@@ -163,7 +163,7 @@ def read_state(directory: Path) -> ClusterState:
     return ClusterState()
 
 
-def statuses(parent: "subprocess.Popen[bytes]") -> set[str]:
+def statuses(parent: subprocess.Popen[bytes]) -> set[str]:
     family = psutil.Process(parent.pid)
     return {process.status() for process in (family, *family.children(recursive=True))}
 

@@ -76,7 +76,7 @@ def mark_large_boards(config):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("config", map(mark_large_boards, CONFIGS))
+@pytest.mark.parametrize("config", list(map(mark_large_boards, CONFIGS)))
 @pytest.mark.parametrize("web_rules", [True, False])
 @settings(max_examples=2, deadline=None)
 @given(seed=st.integers(0, 2**32), is_sandbox=st.booleans(), swap=st.booleans())

@@ -87,7 +87,7 @@ class Interrupted(BaseException):
 
 @dataclass
 class FakeHost:
-    world: "World"
+    world: World
     name: str
     node_id: str = ""
     reachable: bool = True
@@ -388,7 +388,7 @@ class World:
         self.checkpoints, self.interrupt_at = 0, None
 
     @staticmethod
-    def deployed(voters: str = "abc", workers: str = "xy") -> "World":
+    def deployed(voters: str = "abc", workers: str = "xy") -> World:
         world = World(voters + workers)
         for host in world:
             host.installed, host.release, host.running = {OLD.name: OLD}, OLD.name, OLD.name

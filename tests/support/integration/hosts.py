@@ -9,17 +9,15 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from ringrift.base.caches import cache_directory
 from tests.support.waiting import wait_until
 
 RINGRIFT = Path(sys.executable).with_name("ringrift")
 TIMEOUT_S = 240.0
-T = TypeVar("T")
 
 
-def wait_for(description: str, check: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
+def wait_for[T](description: str, check: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
     started = time.monotonic()
     interval_s = max(0.5, timeout_s / 1000)
     result = wait_until(check, lambda: description, timeout_s=timeout_s, interval_s=interval_s)
@@ -34,7 +32,7 @@ def ip(arguments: str) -> str:
 class Host:
     """A namespace with its own address and home directory."""
 
-    def __init__(self, network: "Network", name: str, number: int) -> None:
+    def __init__(self, network: Network, name: str, number: int) -> None:
         self.name, self.address = name, f"10.77.0.{number}"
         self.home, self.log = network.directory / name, network.logs / f"{name}.log"
         self.home.mkdir()
@@ -92,7 +90,7 @@ class Host:
         wait_for(f"{self.name} exits", lambda: self.process.poll() is not None)
         assert self.process.returncode == 0
 
-    def connect(self, other: "Host", interface: str, address: str, other_address: str) -> None:
+    def connect(self, other: Host, interface: str, address: str, other_address: str) -> None:
         """Add a network of only these two hosts. The addresses include their prefix length."""
         peer = f"peer name {interface} netns {other._namespace}"
         ip(f"-n {self._namespace} link add {interface} type veth {peer}")

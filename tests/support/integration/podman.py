@@ -53,7 +53,7 @@ class Podman:
         self.enter = ["nsenter", f"--target={pid}", "-m", "-n", "-p", "-C", "env", *environment]
         self.command = [*self.enter, "podman"]
 
-    def with_launcher(self, *launcher: str) -> "Podman":
+    def with_launcher(self, *launcher: str) -> Podman:
         """Return a client of this engine whose commands are started by `launcher`."""
         client = copy.copy(self)
         client.command = [*launcher, *self.command]

@@ -79,7 +79,7 @@ WITHOUT_SYSTEMD = ("--as-pid2", "sh", "-c", "mkdir -p /run/sshd; exec /usr/sbin/
 class Server:
     """A host. `home` is its user's home directory, as seen from outside the container."""
 
-    def __init__(self, servers: "Servers", host: Host, *, has_systemd: bool = True) -> None:
+    def __init__(self, servers: Servers, host: Host, *, has_systemd: bool = True) -> None:
         self.name, self.address, self.host = host.name, host.address, host
         self.has_systemd, self._mounts = has_systemd, list[str]()
         self.home = servers.shared / host.name

@@ -14,7 +14,7 @@ import random
 import resource
 import sys
 from pathlib import Path
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import msgspec
 import numpy as np
@@ -34,8 +34,6 @@ from ringrift.wire.job import (
     TrainingDone,
     TransferDone,
 )
-
-Report = TypeVar("Report", bound=msgspec.Struct)
 
 HUGE = 2**53
 """The largest count that the state accepts in one field, so that any sum with it overflows."""
@@ -74,7 +72,7 @@ def crash(spec: JobSpec, context: JobContext) -> Finished | Failed:
     return run_real_job(spec, context)
 
 
-def falsify(report: Report, rng: random.Random) -> Report:
+def falsify[Report: msgspec.Struct](report: Report, rng: random.Random) -> Report:
     """Change only one field, so that the check of one field cannot hide a missing check."""
     field, value = rng.choice(list(IMPOSSIBLE_VALUES[type(report)].items()))
     record(f"{type(report).__name__}.{field}={value}")

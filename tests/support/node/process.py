@@ -100,7 +100,7 @@ class NodeProcess:
     def status(self) -> StatusView | None:
         try:
             return self.client.status()
-        except (ClientError, OSError):
+        except ClientError, OSError:
             return None
 
     def until(self, predicate: Callable[[StatusView], bool]) -> StatusView:

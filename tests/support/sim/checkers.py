@@ -71,7 +71,7 @@ class Cluster:
             self.monitor.on_start(node, SnapshotMetadata(voters=VOTERS), ())
 
     @staticmethod
-    def bootstrap() -> "Cluster":
+    def bootstrap() -> Cluster:
         """Apply entries 1 to 3, which open session 1, join node n and activate hex8_2p."""
         cluster = Cluster()
         cluster.apply(c.OpenSession(owner="n", boot=1), 0, 0)

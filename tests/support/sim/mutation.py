@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from types import ModuleType
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 from unittest import mock
 
 from tests.support.paths import ROOT
@@ -34,10 +34,9 @@ class Mutant:
 MUTANTS: dict[str, Mutant] = {}
 RARE: dict[str, Mutant] = {}
 """Mutants too rare for random seeds to trigger, keyed by the scenario script that catches them."""
-F = TypeVar("F", bound=Callable[..., Any])
 
 
-def mutant(
+def mutant[F: Callable[..., Any]](
     area: Area, target: type | ModuleType, attribute: str, scenario: str | None = None
 ) -> Callable[[F], F]:
     """Register the decorated function as a faulty replacement for `target.attribute`."""

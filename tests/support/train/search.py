@@ -106,7 +106,7 @@ class Node:
     seat: int
     own: list[float] = field(default_factory=list)
     logits: list[float] = field(default_factory=list)
-    children: dict[int, "Node"] = field(default_factory=dict)
+    children: dict[int, Node] = field(default_factory=dict)
     visits: int = 0
 
     def proven(self) -> int | None:

@@ -69,7 +69,7 @@ def test_records_round_trip_and_detect_any_changed_word(data, width, sizes):
     encode_records(samples, order, template, words, bounds)
     out = SampleArrays(*map(np.zeros_like, samples))
     assert decode_records(words, bounds, order, template, out, 0)
-    assert all(map(np.array_equal, out, samples))
+    assert all(map(np.array_equal, out, samples, strict=False))
     words[data.draw(st.integers(0, bounds[-1] - 1))] ^= data.draw(st.integers(1, 0xFFFF))
     assert not decode_records(words, bounds, order, template, out, 0)
 

@@ -80,7 +80,6 @@ def test_every_preset_matches_pytorch(preset: str) -> None:
 @pytest.mark.parametrize(
     "trace",
     [
-        lambda module, planes: torch.jit.trace(module, planes, check_trace=False),
         lambda module, planes: torch.export.export(module, (planes,)),
         lambda module, planes: make_fx(module)(planes),
     ],

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ringrift.cluster.pipeline.cluster.costs import has_capable_node
 from ringrift.cluster.pipeline.cluster.devices import has_gpu_node, is_gpu_only
@@ -53,10 +53,9 @@ BUSY_GPU_TIMEOUT_S = 3600.0
 
 ClaimKey = tuple[int, int]
 """An item ID and the log index at which it was claimed."""
-Key = TypeVar("Key")
 
 
-class TimeoutTracker(dict[Key, float]):
+class TimeoutTracker[Key](dict[Key, float]):
     """Start times by key, in seconds on the leader's monotonic clock."""
 
     def overdue(self, timeouts_s: Mapping[Key, float], now: float) -> list[Key]:

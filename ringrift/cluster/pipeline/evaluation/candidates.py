@@ -73,7 +73,7 @@ class CandidateLifecycle:
         self._history = EvaluatorHistory()
         self._timers = PanelTimers()
 
-    def observe(self, evaluators: Evaluators, term: int, now: float, now_ms: int) -> "Candidates":
+    def observe(self, evaluators: Evaluators, term: int, now: float, now_ms: int) -> Candidates:
         """Update the leader's timers, and return the decisions for the current state.
 
         Args:

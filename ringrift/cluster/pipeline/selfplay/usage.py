@@ -45,12 +45,12 @@ class _ShardGroup(NamedTuple):
     shards: int = 1
 
     @staticmethod
-    def from_shard(shard: Shard) -> "_ShardGroup":
+    def from_shard(shard: Shard) -> _ShardGroup:
         games = shard.facts.games
         cost_ms = shard.facts.cost_ms or 0
         return _ShardGroup(shard.at_ms, games, games if cost_ms else 0, cost_ms / 1000)
 
-    def merge(self, later: "_ShardGroup") -> "_ShardGroup":
+    def merge(self, later: _ShardGroup) -> _ShardGroup:
         return _ShardGroup(
             self.at_ms,
             self.games + later.games,

@@ -63,7 +63,7 @@ class FolderStore:
         with self._map_errors():
             try:
                 status = (self._root / name).stat()
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 self._check_mounted()
                 return None
         is_file = stat.S_ISREG(status.st_mode)

@@ -46,7 +46,7 @@ def read_receipt(data: Path, location: str, cluster: str) -> Receipt:
         receipt = json_decoder(Receipt).decode((data / RECEIPT_FILE).read_bytes())
     except FileNotFoundError:
         return Receipt(location=location)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         # A corrupt receipt still shows that a backup was made.
         return Receipt(location=location, snapshot=SnapshotId(cluster, 0))
     return receipt if receipt.location == location else Receipt(location=location)
@@ -56,7 +56,7 @@ def read_last_location(data: Path) -> str | None:
     """Return the location of a data directory's last backup, if known."""
     try:
         return json_decoder(Receipt).decode((data / RECEIPT_FILE).read_bytes()).location
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -64,7 +64,7 @@ CONCURRENT_PARTS = 2
 BLOCK_BYTES = 64 << 10
 
 
-def select_proxy_options(proxy: Proxy | None) -> "ClientConfig":
+def select_proxy_options(proxy: Proxy | None) -> ClientConfig:
     """Return the options that send S3 requests through `proxy`, and through no other."""
     if proxy is None:
         # Only an explicit proxy keeps the library from reading ALL_PROXY and HTTPS_PROXY.

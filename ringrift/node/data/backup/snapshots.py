@@ -44,7 +44,7 @@ class SnapshotId(NamedTuple):
         return f"manifests/{self.entry:016d}-{self.cluster}.json"
 
     @staticmethod
-    def parse(name: str) -> "SnapshotId | None":
+    def parse(name: str) -> SnapshotId | None:
         """Return the ID of a stored snapshot, or None for any other object."""
         match = _NAME.fullmatch(name)
         return None if match is None else SnapshotId(match[2], int(match[1]))
@@ -78,7 +78,7 @@ def decode_manifest(data: bytes) -> Manifest | None:
         if hashlib.sha256(outer.manifest).hexdigest() != outer.checksum:
             return None
         return json_decoder(Manifest).decode(outer.manifest)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

@@ -24,7 +24,7 @@ class RunningWork:
     selfplay_by_config: Counter[str]
 
     @staticmethod
-    def from_state(state: ClusterState) -> "RunningWork":
+    def from_state(state: ClusterState) -> RunningWork:
         others = state.work.claimed_without_selfplay()
         others_by_node = defaultdict[str, list[Item]](list)
         for item in others:

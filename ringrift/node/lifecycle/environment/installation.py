@@ -41,7 +41,7 @@ class Fingerprint:
         self._hashes: dict[str, tuple[tuple[int, ...], bytes]] = {}
 
     @staticmethod
-    def from_current_process() -> "Fingerprint":
+    def from_current_process() -> Fingerprint:
         """Create a fingerprint of the installation that this process runs from.
 
         Symlinks are left unresolved so that a changed link target is detected.

@@ -4,18 +4,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import ClassVar, Generic, NamedTuple, TypeVar
+from typing import ClassVar, NamedTuple
 
 from ringrift.cluster.state.features import Features
 from ringrift.cluster.state.shards import ShardFacts
 from ringrift.cluster.state.work import Outcome, Payload
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.wire.job import JobSpec, Recipe, ShardWritten, Weights
-
-WorkT = TypeVar("WorkT", bound=Payload)
-JobT = TypeVar("JobT", bound=JobSpec)
-ResultT = TypeVar("ResultT")
-
 
 DEFAULT_WINDOW_BYTES = 4 << 30
 INVALID_RESULT = "job returned an invalid result"
@@ -91,7 +86,7 @@ class ResultContext:
     preempted: bool = False
 
 
-class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
+class WorkHandler[WorkT: Payload, JobT: JobSpec, ResultT](ABC):
     """The inputs, job spec, result validation and scheduling policy of one kind of work.
 
     The type parameters are the queued payload, the job spec and the job's result. Handlers are

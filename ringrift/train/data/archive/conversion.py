@@ -7,7 +7,7 @@ by random players get no policy target. Moves that the conversion adds produce n
 import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 import numpy as np
 
@@ -78,7 +78,6 @@ _PASSES: Final = frozenset(
 )
 _MAX_CACHED_NOTATIONS: Final = 20_000
 
-Kernel = TypeVar("Kernel", bound=Callable[..., Any])
 _Sample = tuple[int, int, bytes, int]
 """Tuple of (step, part, int32 policy indices or nothing, index of the recorded choice)."""
 
@@ -98,7 +97,7 @@ def compute_fingerprint(config: str, notation: Sequence[str]) -> bytes:
     return hashlib.sha256("\n".join((config, *notation)).encode()).digest()[:16]
 
 
-def specialize(kernel: Kernel, *arguments: object) -> Kernel:
+def specialize[Kernel: Callable[..., Any]](kernel: Kernel, *arguments: object) -> Kernel:
     """Return a kernel's entry point for the types of `arguments`, which it no longer checks.
 
     Resolving the types of `Tables` and `Scratch` takes ten times as long as a typical call.

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache, lru_cache
-from typing import Annotated, Any, Final, NamedTuple, TypeVar, cast
+from typing import Annotated, Any, Final, NamedTuple, cast
 
 import msgspec
 from msgspec import Meta, field
@@ -24,7 +24,6 @@ MAX_MOVES: Final = 20_000
 """Maximum number of moves in a game. Random games on the largest board have about 2,000."""
 
 Cell = tuple[int, int]
-T = TypeVar("T")
 
 
 class RecordedMove(NamedTuple):
@@ -165,14 +164,14 @@ _CURRENT_NAMES: Final = {
 }
 
 
-def decode(text: str | bytes, kind: type[T]) -> T:
+def decode[T](text: str | bytes, kind: type[T]) -> T:
     """Decode JSON, or raise RejectedGameError."""
     try:
         try:
             return json_decoder(kind, strict=False).decode(text)
         except msgspec.ValidationError:
             raise
-        except (msgspec.DecodeError, UnicodeError):
+        except msgspec.DecodeError, UnicodeError:
             # Python's writer emits NaN and Infinity, which only Python's parser accepts.
             return convert(json.loads(text), kind, strict=False)
     except (ValueError, TypeError, RecursionError, msgspec.MsgspecError) as error:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 IDLE_TIMEOUT_S = 60.0
 
 
-def main(device: "Device", fd: int, disabled: Collection[str] = ()) -> int:
+def main(device: Device, fd: int, disabled: Collection[str] = ()) -> int:
     """Serve until the parent exits or the idle timeout expires. Return the exit status."""
     limit_cpu_usage(threads=1, niceness=NICENESS // 2)  # higher priority than the jobs it serves
     retain_freed_memory()
@@ -41,7 +41,7 @@ def main(device: "Device", fd: int, disabled: Collection[str] = ()) -> int:
     enable_tf32()
     resolve_device(device)  # fail at startup instead of rejecting every client
 
-    def load(hello: "Hello") -> "Evaluator":
+    def load(hello: Hello) -> Evaluator:
         weights = hello.weights
         return load_evaluator(
             Config.parse(hello.config),

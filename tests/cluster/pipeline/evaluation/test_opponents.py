@@ -23,7 +23,7 @@ class DeepRun(CurveRun):
         self.elos[work.candidate] = served
         return outcome
 
-    def train_models(self, count: int, games: int = 1_000) -> "DeepRun":
+    def train_models(self, count: int, games: int = 1_000) -> DeepRun:
         for _ in range(count):
             self.advance(games)
         return self

@@ -123,7 +123,7 @@ def test_arbitrary_bytes_raise_tailscale_error(data: bytes) -> None:
 
 
 @pytest.fixture
-def script(tmp_path: Path) -> "Script":
+def script(tmp_path: Path) -> Script:
     return Script(tmp_path)
 
 

@@ -146,7 +146,7 @@ class Ledger:
         self.seq = 0
 
     @staticmethod
-    def bootstrap(state_format: int = NEWEST) -> "Ledger":
+    def bootstrap(state_format: int = NEWEST) -> Ledger:
         """Open session 1, join node "n" and activate hex8_2p, as entries 1 to 3.
 
         Entry 4 upgrades the state format if `state_format` is above 1.

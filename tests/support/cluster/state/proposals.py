@@ -68,7 +68,7 @@ class Worker:
         """Pass a command through the leader's guards, apply it, and return whether it was taken."""
         try:
             c.encode_command(command)
-        except (CommandError, _UnsetFieldError):  # No peer can send these.
+        except CommandError, _UnsetFieldError:  # No peer can send these.
             return False
         if authorize_proposal(self.state, WORKER, 0, command) is not None:
             return False

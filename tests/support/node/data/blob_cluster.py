@@ -55,7 +55,7 @@ class BlobNode:
     """A blob store with a peer port. `app` replaces the default blob endpoints."""
 
     def __init__(
-        self, name: str, contexts: TlsContexts, cluster: "BlobCluster", app: ASGIApp | None = None
+        self, name: str, contexts: TlsContexts, cluster: BlobCluster, app: ASGIApp | None = None
     ) -> None:
         self.name, self.contexts = name, contexts
         self.store = BlobStore(cluster.directory / name / "blobs")

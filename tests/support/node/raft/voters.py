@@ -3,7 +3,6 @@
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 import trio
 
@@ -17,12 +16,11 @@ from ringrift.wire.raft import RaftMessage
 from tests.support.cluster.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock
 
-T = TypeVar("T")
 NAMES = ("a", "b", "c")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
 
 
-async def run_with_delay(call: Callable[[], T]) -> T:
+async def run_with_delay[T](call: Callable[[], T]) -> T:
     await trio.sleep(0.001)
     return call()
 
