@@ -73,7 +73,7 @@ def propose_generated_commands(data: st.DataObject) -> None:
         changes = [(path, kind)]
         if rng.random() < 0.3:
             changes.append(rng.choice([field[1:] for field in fields if field[0] == name]))
-        values = [(at, data.draw(generate_values(of), f"{name}: {at}")) for at, of in changes]
+        values = [(at, data.draw(generate_values(of), label=f"{name}: {at}")) for at, of in changes]
         for _ in range(2):
             command = TEMPLATES[name](worker)
             for at, value in values:
