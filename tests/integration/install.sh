@@ -7,12 +7,13 @@ if [ "$(uname)" != Linux ] || [ "$(id -u)" != 0 ]; then
     exit 2
 fi
 
+if ! command -v micromamba >/dev/null; then
+    echo "Install micromamba first. The tests get Python and SeaweedFS from conda-forge." >&2
+    exit 2
+fi
+
 # Debian does not package SeaweedFS, the S3 server.
 if ! command -v weed >/dev/null && [ ! -x build/seaweedfs/bin/weed ]; then
-    if ! command -v micromamba >/dev/null; then
-        echo "Install SeaweedFS (weed) first, or micromamba to get it from conda-forge." >&2
-        exit 2
-    fi
     micromamba create -y -q -p "$PWD/build/seaweedfs" -c conda-forge seaweedfs
 fi
 

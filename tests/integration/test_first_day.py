@@ -95,7 +95,7 @@ def open_circuit_breaker(host: Host) -> str:
 
 
 def operate(host: Host) -> None:
-    """Reset, elect, drain and restart in this host's dashboard, and check each effect."""
+    """Reset, elect, drain, undrain and restart in this host's dashboard, and check each effect."""
 
     def run(command: str, check) -> None:
         dashboard.type(f":{command}\r")
@@ -119,6 +119,8 @@ def operate(host: Host) -> None:
         before = read_status(host)
         run("elect", lambda it: it["leader_id"] not in (None, before["leader_id"]))
         run(f"drain {host.name}", lambda it: get_own_node(it)["mode"] == "drained")
+        # The next host's drain needs an active node that keeps the files.
+        run(f"undrain {host.name}", lambda it: get_own_node(it)["mode"] == "active")
         run(f"restart {host.name}", lambda it: it["pid"] != before["pid"] and it["leader_id"])
 
 

@@ -1,6 +1,6 @@
 """Bad changes, stalls, lost disks, `fleet watch` and teardown on hosts that run real sshd.
 
-The worker has no systemd, and its `python3` is 3.10 if micromamba is installed. Another node is
+The worker has no systemd, and its `python3` is 3.10. Another node is
 left out of the inventory after the deployment. The tests share one cluster and run in order.
 """
 
@@ -28,7 +28,7 @@ from tests.support.integration.fleet_checks import (
     wait_until_ready,
 )
 from tests.support.integration.hosts import RINGRIFT, wait_for
-from tests.support.integration.root_tree import old_python
+from tests.support.integration.root_tree import UBUNTU_PYTHON, install_python
 from tests.support.integration.servers import (
     SETTINGS,
     UID,
@@ -54,8 +54,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     logs = tmp_path_factory.mktemp("consoles")
     with open_servers(logs, list(ALL_HOSTS), containers=["worker"]) as servers:
-        if (python := old_python()) is not None:
-            servers["worker"].replace_python(python)
+        servers["worker"].replace_python(install_python(UBUNTU_PYTHON))
         yield servers
 
 
@@ -97,8 +96,6 @@ def test_host_without_systemd_is_deployed_and_a_model_is_promoted(
 
 
 def test_system_python_may_be_older_than_ringrift_supports(servers: Servers) -> None:
-    if old_python() is None:
-        pytest.skip("Python 3.10 is installed with micromamba, which is missing")
     assert "Python 3.10" in servers["worker"].ssh("python3 --version").stdout
     assert servers["worker"].status().readiness == "ready"
 

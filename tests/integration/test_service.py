@@ -10,6 +10,7 @@ import pytest
 
 from ringrift.ops.node_processes import find_node_processes
 from tests.support.integration.hosts import wait_for
+from tests.support.integration.root_tree import PYTHON
 from tests.support.integration.servers import INSTALL_ENV, SHARED, USER, Server, open_servers
 from tests.support.integration.wheels import ROOT, build_wheel
 
@@ -25,7 +26,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         wheel = build_wheel(ROOT, servers.shared)
         variables = " ".join(f"{name}={value}" for name, value in INSTALL_ENV.items())
         servers["host"].ssh(
-            f"export {variables} && python3 -m venv venv && venv/bin/pip install uv && "
+            f"export {variables} && python{PYTHON} -m venv venv && venv/bin/pip install uv && "
             f"venv/bin/uv pip install --python venv/bin/python {SHARED}/{wheel.name}"
         )
         yield servers["host"]

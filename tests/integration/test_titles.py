@@ -7,6 +7,7 @@ from ringrift.cluster.state.formats import NEWEST
 from ringrift.cluster.state.titles import get_titles
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
+from tests.integration.test_mixed_versions import RELEASE, RELEASE_FORMAT
 from tests.support.integration.cluster import Cluster, data_directory, has_intact_file, is_listening
 from tests.support.integration.hosts import RINGRIFT, wait_for
 from tests.support.integration.wheels import export_commit
@@ -91,6 +92,19 @@ def restart_voter(voter, *options):
         wait_for(f"{voter.name} is ready", lambda: client.status().readiness == "ready")
 
 
+def upgrade(cluster, source, directory):
+    """Upgrade the voters one at a time, through release 0.6.0 as the upgrade guide requires."""
+    release = export_commit(RELEASE, directory)
+    for old, new, target in ((source, release, RELEASE_FORMAT), (release, ROOT, NEWEST)):
+        for voter in reversed(cluster.voters):
+            voter.env["PYTHONPATH"] = voter.env["PYTHONPATH"].replace(str(old), str(new))
+            restart_voter(voter)
+        wait_for(
+            f"format {target}",
+            lambda target=target: cluster.state().parameters.current.format == target,
+        )
+
+
 def test_rolling_upgrade_from_release_0_4_keeps_games_titles_and_ratings(network, tmp_path):
     source = export_commit("f22057c", tmp_path)
     env = {"PYTHONPATH": str(source), "RINGRIFT_PIPELINE_CONFIGS": CONFIG.name}
@@ -114,10 +128,7 @@ def test_rolling_upgrade_from_release_0_4_keeps_games_titles_and_ratings(network
     rating = wait_for("the rating", lambda: read_ratings(cluster).get(small))
     assert before.parameters.current.format == 16
 
-    for voter in reversed(cluster.voters):
-        voter.env["PYTHONPATH"] = voter.env["PYTHONPATH"].replace(str(source), str(ROOT))
-        restart_voter(voter)
-    wait_for("the new format", lambda: cluster.state().parameters.current.format == NEWEST)
+    upgrade(cluster, source, tmp_path)
     models = cluster.state().models.rows.keys()
     wait_for("a new model", lambda: cluster.state().models.rows.keys() - models, TIMEOUT_S)
 
@@ -158,10 +169,7 @@ def test_rolling_upgrade_from_release_0_5_keeps_both_histories_and_a_running_tes
     openings = wait_for("the test starts", count_openings, TIMEOUT_S)
     assert cluster.state().parameters.current.format == 17
 
-    for voter in reversed(cluster.voters):
-        voter.env["PYTHONPATH"] = voter.env["PYTHONPATH"].replace(str(source), str(ROOT))
-        restart_voter(voter)
-    wait_for("the new format", lambda: cluster.state().parameters.current.format == NEWEST)
+    upgrade(cluster, source, tmp_path)
     state = cluster.state()
     titles = get_titles(state.configs, CONFIG.name)
     assert read_holders(cluster) == holders

@@ -27,7 +27,7 @@ from pathlib import Path
 from ringrift.wire.views import StatusView
 from tests.support.integration.fleet_checks import CONFIG, NAMES, VOTERS, wait_for_new_games
 from tests.support.integration.hosts import RINGRIFT
-from tests.support.integration.root_tree import old_python
+from tests.support.integration.root_tree import UBUNTU_PYTHON, install_python
 from tests.support.integration.servers import (
     SETTINGS,
     VOTER,
@@ -202,8 +202,7 @@ def main() -> int:
     out.mkdir(parents=True, exist_ok=True)
     print(f"Logs are in {out}. The watcher's is operator.log.")
     with open_servers(out, (*NAMES, OUTSIDER), containers=["worker"]) as servers:
-        if (python := old_python()) is not None:
-            servers["worker"].replace_python(python)
+        servers["worker"].replace_python(install_python(UBUNTU_PYTHON))
         branch = Branch(servers.operator.home / "repository")
         deploy(servers, branch)
         servers.operator.start(RINGRIFT, "fleet", "watch", "--follow", branch.url, "--interval=20s")

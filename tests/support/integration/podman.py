@@ -14,11 +14,17 @@ from pathlib import Path
 import psutil
 
 from tests.support.integration.hosts import wait_for
-from tests.support.integration.root_tree import CACHE, cached_directory, debian_root
+from tests.support.integration.root_tree import (
+    CACHE,
+    PYTHON,
+    PYTHON_PREFIX,
+    cached_directory,
+    debian_root,
+)
 from tests.support.integration.wheels import PIP, ROOT, dependency_wheels
 from tests.support.processes import open_process
 
-BASE, IMAGE = "localhost/debian", "localhost/ringrift"
+BASE, IMAGE = f"localhost/debian-python{PYTHON}", "localhost/ringrift"
 BUILD_TIMEOUT_S = 3600
 CONTAINERS_CONF = """
 [containers]
@@ -69,7 +75,7 @@ class Podman:
         if BASE not in self.run("images", "--format", "{{.Repository}}").split():
             archive = ["tar", "-C", debian_root(), "-c", "."]
             with open_process(archive, stdout=subprocess.PIPE) as tar:
-                path = f"--change=ENV PATH={os.defpath}:/usr/sbin"
+                path = f"--change=ENV PATH={PYTHON_PREFIX}/bin:{os.defpath}:/usr/sbin"
                 subprocess.run(
                     [*self.command, "import", path, "-", BASE], stdin=tar.stdout, check=True
                 )

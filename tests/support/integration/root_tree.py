@@ -7,9 +7,16 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support.paths import ROOT
+
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ringrift-integration"
 SUITE = "bookworm"
 PACKAGES = "python3,python3-venv,systemd,systemd-sysv,dbus,libpam-systemd,openssh-server,sudo"
+DEBIAN_PYTHON = "3.11"
+UBUNTU_PYTHON = "3.10"
+PYTHON = (ROOT / ".python-version").read_text().strip()
+PYTHON_PREFIX = "/opt/ringrift-python"
+"""Hosts have no network, so this stands in for the Python that uv would download."""
 
 
 def cached_directory(name: str, build: Callable[[Path], object]) -> Path:
@@ -28,17 +35,17 @@ def cached_directory(name: str, build: Callable[[Path], object]) -> Path:
 
 def debian_root() -> Path:
     """Return the root tree. It is shared, so use it only as a read-only layer."""
-    return cached_directory(f"debian-{SUITE}", _bootstrap)
+    return cached_directory(f"debian-{SUITE}-{PYTHON}", _bootstrap)
 
 
-def old_python() -> Path | None:
-    """Return an installation of Ubuntu 22.04's Python version, or None without micromamba."""
+def install_python(version: str) -> Path:
+    """Return an installation of a Python version from conda-forge."""
 
     def install(directory: Path) -> None:
         options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
-        subprocess.run(["micromamba", "create", *options, "python=3.10"], check=True)
+        subprocess.run(["micromamba", "create", *options, f"python={version}"], check=True)
 
-    return cached_directory("python-3.10", install) / "env" if shutil.which("micromamba") else None
+    return cached_directory(f"python-{version}", install) / "env"
 
 
 def _bootstrap(root: Path) -> None:
@@ -47,3 +54,5 @@ def _bootstrap(root: Path) -> None:
     subprocess.run(["unshare", "--mount", *command], check=True, stdout=subprocess.DEVNULL)
     for archive in root.glob("var/cache/apt/archives/*.deb"):
         archive.unlink()
+    shutil.copytree(install_python(PYTHON), root / PYTHON_PREFIX.lstrip("/"), symlinks=True)
+    (root / f"usr/bin/python{PYTHON}").symlink_to(f"{PYTHON_PREFIX}/bin/python{PYTHON}")

@@ -106,7 +106,7 @@ class Server:
         file.chmod(mode)
 
     def replace_python(self, installation: Path) -> None:
-        """Reboot with another `python3`. Debian's remains available to uv as `python3.11`."""
+        """Reboot with another `python3`."""
         self.power_off()
         self._mounts.append(f"--bind-ro={installation}:/opt/python")
         script = '#!/bin/sh\nexec /opt/python/bin/python3 "$@"\n'

@@ -4,6 +4,7 @@ import hashlib
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 import zipfile
 from collections.abc import Mapping
@@ -11,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.integration.root_tree import cached_directory
+from tests.support.integration.root_tree import DEBIAN_PYTHON, cached_directory, install_python
 from tests.support.paths import ROOT
+from tests.support.released.releases import RELEASES
 
 PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 JOB_ENTRY_POINTS = {
@@ -23,16 +25,28 @@ JOB_ENTRY_POINTS = {
 
 
 def dependency_wheels() -> Path:
-    """Return a directory with uv and all runtime dependencies, but not ringrift itself."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    requirements, constraints = [*project["dependencies"], "uv"], ROOT / "constraints.txt"
-    key = hashlib.sha256(repr(requirements).encode() + constraints.read_bytes()).hexdigest()[:8]
+    """Return a directory with uv and the dependencies of this checkout and the last release."""
+    *_, release = RELEASES
+    inputs = (release, _read_requirements(ROOT), (ROOT / "constraints.txt").read_text())
+    key = hashlib.sha256(repr(inputs).encode()).hexdigest()[:8]
 
     def download(directory: Path) -> None:
-        options = ["--constraint", constraints, "--dest", directory]
-        subprocess.run([*PIP, "download", *options, *requirements], check=True)
+        _download(ROOT, Path(sys.executable), directory)
+        with tempfile.TemporaryDirectory() as scratch:
+            python = install_python(DEBIAN_PYTHON) / "bin/python"
+            _download(export_commit(release, Path(scratch)), python, directory)
 
     return cached_directory(f"wheels-{key}", download)
+
+
+def _read_requirements(source: Path) -> list[str]:
+    return tomllib.loads((source / "pyproject.toml").read_text())["project"]["dependencies"]
+
+
+def _download(source: Path, python: Path, directory: Path) -> None:
+    command = [*PIP, "--python", python, "download", "--dest", directory]
+    command += ["--constraint", source / "constraints.txt", *_read_requirements(source), "uv"]
+    subprocess.run(command, check=True)
 
 
 def read_uv() -> bytes:
