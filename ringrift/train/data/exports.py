@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import wait
 from multiprocessing.process import BaseProcess
-from multiprocessing.sharedctypes import RawArray
 from pathlib import Path
 
 from ringrift.engine.config import Config
@@ -21,6 +20,13 @@ from ringrift.train.data.sample_cache import export_path, has_export, open_expor
 from ringrift.wire.job import Weights as LocalFile
 
 _POLL_INTERVAL_S = 0.5
+# A forked worker inherits PyTorch and the kernels. Loading them again would add seconds to every
+# training job, but macOS's system libraries do not survive a fork.
+_CONTEXT = (
+    multiprocessing.get_context("fork")
+    if sys.platform == "linux"
+    else multiprocessing.get_context("spawn")
+)
 
 
 def export_missing(
@@ -53,10 +59,10 @@ def export_missing(
     processes = min(processes, len(missing))
     if processes < 2:
         return
-    done = RawArray("q", processes)
-    written = RawArray("q", processes)
+    done = _CONTEXT.RawArray("q", processes)
+    written = _CONTEXT.RawArray("q", processes)
     workers = [
-        multiprocessing.Process(
+        _CONTEXT.Process(
             target=_export_shards,
             args=(directory, config, missing[index::processes], done, written, index),
             daemon=True,

@@ -1,11 +1,13 @@
 """Building the sample cache in parallel."""
 
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from ringrift.engine.config import Config
+from ringrift.train.data import exports
 from ringrift.train.data.exports import export_missing
 from ringrift.train.data.sample_cache import export_path, has_export, load_or_export
 from ringrift.train.data.shards import ShardFile
@@ -13,6 +15,7 @@ from ringrift.wire.job import Weights
 
 MakeShard = Callable[..., ShardFile]
 HEX8 = Config.parse("hex8_2p")
+pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +61,18 @@ def test_only_missing_or_unreadable_exports_are_built(shards: list[Weights], tmp
     assert run_export(tmp_path, shards)[-1] == (2, 2)
     assert kept.stat().st_mtime_ns == before
     assert all(has_export(tmp_path, HEX8, shard) for shard in shards)
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks the workers")
+def test_workers_do_not_import_the_modules_again(shards, tmp_path, monkeypatch):
+    def mark(directory, _config, shard, _note):
+        (directory / shard.sha256).touch()
+        raise OSError
+
+    monkeypatch.setattr(exports, "open_export", mark)
+    run_export(tmp_path, shards)
+    assert {file.name for file in tmp_path.iterdir()} == {shard.sha256 for shard in shards}
 
 
 def test_parallel_export_is_skipped_with_one_process_or_one_shard(
