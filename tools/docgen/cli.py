@@ -59,7 +59,8 @@ def _render_command(app: App, name: str, parser: App, common: Sequence[Row]) -> 
 
 
 def _describe_argument(argument: Argument) -> Row:
-    names = list(argument.names)
+    # The parser disables these forms, but a subcommand alone does not know that.
+    names = [name for name in argument.names if not name.startswith("--empty-")]
     default = argument.field_info.default
     if argument.is_var_positional():
         names[0] += "..."
