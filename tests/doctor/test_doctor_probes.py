@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from ringrift.base.caches import CacheError
+from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.builds import Machine
 from ringrift.doctor import engine, machine
 from ringrift.doctor.check import Check, Finding, Installation, ScriptError, run_script
@@ -33,6 +34,11 @@ from ringrift.train.runner import kernel_status, precompile
 from tests.support.doctor_site import ENGINE_REPORT, TORCH_RESULT
 
 DATA = Path("/nowhere")
+
+
+@pytest.fixture(autouse=True)
+def cuda_12_supports_this_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(builds, "CUDA_12_PYTHON_RANGE", builds.PYTHON_RANGE)
 
 
 def stub(value: Any) -> Callable[..., Any]:
@@ -148,6 +154,13 @@ def test_torch_fix_uses_uv_without_pip(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "find_spec", lambda _name: None)
     fix = diagnose_cuda_failure("13.0", TOO_OLD, RTX_5090).fix
     assert fix.startswith("uv pip install") and "--torch-backend=cu129" in fix
+    assert fix.endswith(f"torch=={builds.CUDA_12_TORCH}")
+
+
+def test_torch_fix_names_the_python_that_the_build_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(builds, "CUDA_12_PYTHON_RANGE", builds.PythonRange((3, 13), (3, 13)))
+    fix = diagnose_cuda_failure("13.0", TOO_OLD, RTX_5090).fix
+    assert "Python 3.13" in fix and "torch==" not in fix
 
 
 def test_directory_check_validates_the_path(tmp_path: Path) -> None:

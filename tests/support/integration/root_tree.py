@@ -55,4 +55,7 @@ def _bootstrap(root: Path) -> None:
     for archive in root.glob("var/cache/apt/archives/*.deb"):
         archive.unlink()
     shutil.copytree(install_python(PYTHON), root / PYTHON_PREFIX.lstrip("/"), symlinks=True)
-    (root / f"usr/bin/python{PYTHON}").symlink_to(f"{PYTHON_PREFIX}/bin/python{PYTHON}")
+    # A virtual environment that was created through a link would not find the standard library.
+    launcher = root / f"usr/bin/python{PYTHON}"
+    launcher.write_text(f'#!/bin/sh\nexec {PYTHON_PREFIX}/bin/python3 "$@"\n')
+    launcher.chmod(0o755)
