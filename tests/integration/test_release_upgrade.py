@@ -22,6 +22,7 @@ from tests.support.integration.fleet_checks import (
     wait_until_ready,
 )
 from tests.support.integration.hosts import RINGRIFT, wait_for
+from tests.support.integration.root_tree import DEBIAN_PYTHON, PYTHON
 from tests.support.integration.servers import (
     INSTALL_ENV,
     NODE_ENV,
@@ -137,11 +138,11 @@ def test_fleet_that_the_release_deployed_is_upgraded(
 def test_nodes_are_upgraded_manually(
     servers: Servers, release: Release, old_wheel: Path, new_wheel: Path
 ) -> None:
-    def install(server: Server, wheel: Path) -> None:
+    def install(server: Server, wheel: Path, python: str) -> None:
         # The hosts share a mount and a Python version, so one host's uv serves them all.
         shutil.copy(wheel, servers.shared)
         venv = f"{SHARED}/{server.name}/venv"
-        script = f"uv venv -q --allow-existing {venv} && uv pip install -q -p {venv}"
+        script = f"uv venv -q --clear -p {python} {venv} && uv pip install -q -p {venv}"
         servers["voter1"].ssh(f"{script} {SHARED}/{wheel.name}", env=INSTALL_ENV)
 
     def run(server: Server, arguments: str) -> str:
@@ -153,7 +154,7 @@ def test_nodes_are_upgraded_manually(
 
     first = servers["voter1"]
     for server in servers:
-        install(server, old_wheel)
+        install(server, old_wheel, DEBIAN_PYTHON)
         if server is first:
             run(first, "init --root root.pem")
         else:
@@ -167,7 +168,7 @@ def test_nodes_are_upgraded_manually(
         for server in sorted(servers, key=lambda server: server.name == leader):
             run(server, "drain")
             run(server, "stop")
-            install(server, new_wheel)
+            install(server, new_wheel, PYTHON)
             start(server)
             run(server, "undrain")
             wait_until_ready(*servers)
