@@ -153,7 +153,12 @@ def train_champion(operator: Operator) -> None:
 
     for worker in WORKERS:
         operator.run(f"undrain {worker}")
-    cluster.wait_for("a new champion", finished)
+    try:
+        cluster.wait_for("a new champion", finished)
+    except AssertionError:
+        for command in ("status", "health", "work list"):
+            print(operator.cli.run(f"{command} {operator.node.flags}").stdout)
+        raise
     for worker in WORKERS:
         operator.run(f"drain {worker}")
 
@@ -377,7 +382,12 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
         cluster.reinstall(name, new)
     cluster.wait_for("the newest format", lambda _: active_format(cluster) == formats.NEWEST)
     train_champion(admin)
-    exercise_actions(Operator(cluster, old, "new"), "old", next(serials))
+    exercise_actions(Operator(cluster, new, "new"), "old", next(serials))
+    # The old CLI still works, except where it must decode the new state.
+    late = Operator(cluster, old, "new")
+    for exercise in (exercise_settings, exercise_tokens, exercise_games, exercise_reads):
+        exercise(late, next(serials))
+    assert "Upgrade ringrift" in late.expect_refusal(f"import {min(IMPORTABLE.glob('shards/*'))}")
     transfer_champion(admin)
     assert admin.accepted | signer.accepted >= ONE_TIME_ACTIONS
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())

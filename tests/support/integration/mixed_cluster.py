@@ -36,6 +36,7 @@ command = ['{python}', '{job}', 'good', '1']
 selfplay_games_per_item = 32
 games_per_shard = 16
 min_new_samples = 320
+evaluation_share = 0.5  # A fake test costs as much as any job, so the default would delay tests.
 [peers]
 listen = "127.0.0.1"
 [discovery]
