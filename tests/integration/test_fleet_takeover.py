@@ -55,6 +55,8 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
             first.ssh(install, env=INSTALL_ENV)
             if server is first:
                 run_old(first, "init --root root.pem")
+                # While the key is on a voter, every new voter becomes a signer automatically.
+                shutil.move(first.home / "root.pem", servers.operator.home / "ringrift-root.pem")
             else:
                 token = run_old(first, f"token create --role {HOSTS[server.name]['role']}")
                 run_old(server, f"join {token}")
@@ -94,7 +96,6 @@ def test_manually_started_release_is_upgraded(servers: Servers, tmp_path: Path) 
     servers.fleet("finalize")
     assert (servers.fleet("status")["format"], read_pids(servers)) == (NEWEST, before)
 
-    shutil.move(first.home / "root.pem", servers.operator.home / "ringrift-root.pem")
-    servers.fleet("deploy")
+    assert servers.fleet("deploy")["changed"]
     wait_for("two signers", lambda: sum(bool(node.signer) for node in first.status().nodes) == 2)
     assert not servers.fleet("deploy")["changed"]
