@@ -63,7 +63,7 @@ class Host:
     def check(self, release=RELEASE, filename=FILENAME):
         return software.check_host(self.layout, release, filename, "2.16.0")
 
-    def install(self):
+    def install(self, python=None):
         """Install the release, and return the result and uv's command lines."""
         wheel = BytesIO()
         with zipfile.ZipFile(wheel, "w") as archive:
@@ -71,7 +71,7 @@ class Host:
         self.log.write_text("")
         content = base64.b64encode(wheel.getvalue()).decode()
         result = releases.install(
-            self.layout, RELEASE, FILENAME, content, None, self.count_replacement
+            self.layout, RELEASE, FILENAME, content, python, self.count_replacement
         )
         return result, self.log.read_text()
 
@@ -105,6 +105,13 @@ def test_host_that_cannot_reach_the_index_uses_its_own(host, tmp_path):
     assert result["build"] == "default" and "torch" not in commands
     host.set_gpus(1, "570.1")
     assert "torch==2.13.0+cu126" in host.install()[1]
+
+
+def test_old_driver_limits_the_python_and_pytorch_versions(host):
+    host.set_gpus(1, "570.1")
+    _, commands = host.install(">=3.14,<3.16")
+    assert "--python >=3.14,<3.16,>=3.14,<3.15 " in commands
+    assert "--torch-backend=cu126 torch==2.13.0 " in commands
 
 
 def test_failed_cpu_build_falls_back_with_a_warning(host):
@@ -168,11 +175,14 @@ def test_check_reports_tags_disk_and_driver_without_changing_the_host(host):
     assert not host.layout.root.exists()
 
 
-def test_upgrade_needs_little_space_if_uv_links_pytorch(host, tmp_path):
+@pytest.mark.parametrize(("gpus", "version"), [(0, "2.16.0+cpu"), (1, "2.13.0+cu126")])
+def test_upgrade_needs_little_space_if_uv_links_pytorch(host, tmp_path, gpus, version):
+    if gpus:
+        host.set_gpus(gpus, "570.1")
     host.install()
     host.set_free_gb(1)
     packages = host.directory / "lib/python3.14/site-packages"
-    for name in ("torch", "torch-2.16.0+cpu.dist-info"):
+    for name in ("torch", f"torch-{version}.dist-info"):
         (packages / name).mkdir(parents=True)
     (packages / "torch/__init__.py").touch()
     assert "GB is free" in host.check("two")["obstacle"]

@@ -21,6 +21,12 @@ def test_renamed_wheel_is_identified_by_its_content(tmp_path: Path) -> None:
     assert RELEASE_NAME.fullmatch(release.name)
 
 
+def test_portable_wheel_keeps_its_python_requirement(tmp_path: Path) -> None:
+    path = tmp_path / "ringrift.whl"
+    path.write_bytes(make_wheel("1a2b3c4"))
+    assert load_release(str(path)).python == "<3.15,>=3.11"
+
+
 @pytest.mark.parametrize(
     "content",
     [

@@ -32,6 +32,18 @@ def test_environment_is_created_again_after_venv_has_failed(tmp_path):
     assert (tmp_path / ".venv/bin/pip").exists()
 
 
+def test_environment_with_an_unsupported_python_is_not_updated(tmp_path):
+    python = tmp_path / ".venv/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text('#!/bin/sh\n[ "$2" != tools.select_software ] && touch installed\n')
+    python.chmod(0o755)
+    for name in (".venv/bin/pip", "pyproject.toml", "constraints.txt"):
+        (tmp_path / name).touch()
+    command = ["make", "-f", ROOT / "Makefile", ".venv/.runtime", "TORCH="]
+    assert subprocess.run(command, cwd=tmp_path, capture_output=True).returncode != 0
+    assert not (tmp_path / "installed").exists()
+
+
 def test_every_dependency_has_a_lower_bound():
     project = read_project()
     for requirement in (*project["dependencies"], *project["optional-dependencies"]["dev"]):

@@ -59,6 +59,7 @@ def make_wheel(
         "ringrift/cli/service.py": "",
         **formats,
         "ringrift-0.2.0.dist-info/WHEEL": f"Tag: {tag}\n",
+        "ringrift-0.2.0.dist-info/METADATA": "Requires-Python: <3.15,>=3.11\n",
     }
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w") as archive:
