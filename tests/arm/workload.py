@@ -1,6 +1,6 @@
 """Seeded computations whose results must not depend on the CPU's architecture."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from unittest.mock import patch
 
 import numpy as np
@@ -14,7 +14,8 @@ from ringrift.engine.kernels import apply_move, new_scratch, write_planes
 from ringrift.engine.state import new_state, tables_for
 from ringrift.engine.verify import verify_file
 from ringrift.node.worker.check_work import build_worker_jobs
-from ringrift.train.check.stages import run_stage
+from ringrift.train.check import long_jobs, stages
+from ringrift.train.check.cases import Case, list_cases
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.replay import Referee
@@ -26,6 +27,7 @@ from ringrift.train.network.weights import load_weights
 from ringrift.train.training.distributed import single_process_group
 from ringrift.train.training.learner import Learner
 from ringrift.wire.check import STORED_STAGES
+from ringrift.wire.job import JobSpec
 from tests.arm.comparison import Result
 from tests.support.paths import ROOT
 from tests.support.released.scenarios import FIRST_FORMAT
@@ -108,8 +110,14 @@ def _run_training_step() -> Results:
     yield "losses after a step", np.array(learner.forward_backward([batch], learning=True).sums)
 
 
+def _list_short_cases(worker_jobs: Mapping[str, JobSpec]) -> Iterator[Case]:
+    """Omit the long jobs, which take hours under emulation and have no numbers to compare."""
+    return (it for it in list_cases(worker_jobs) if it.run.__module__ != long_jobs.__name__)
+
+
 def _run_known_answers() -> Results:
     for stage in STORED_STAGES:
-        error = run_stage(stage, run_job, worker_jobs=build_worker_jobs()).error
+        with patch.object(stages, "list_cases", _list_short_cases):
+            error = stages.run_stage(stage, run_job, worker_jobs=build_worker_jobs()).error
         assert not error, error
         yield f"known answers: {stage}", error
