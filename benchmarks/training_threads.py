@@ -2,7 +2,7 @@
 
     python -m benchmarks.training_threads [--threads 2] [--rounds 3]
 
-As in a cluster, each thread adds 128 samples to the batch.
+As in a cluster, each further thread adds 64 samples to the batch.
 
 Virtual CPUs may share a core, so each round also runs as many separate jobs concurrently. Their
 speed is the most that threads could reach on this machine, and the serial fraction is Karp and
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from benchmarks.builtin_games import play_builtin_games
 from ringrift import builtin
-from ringrift.stats.schedule import SAMPLES_PER_THREAD
+from ringrift.stats.schedule import compute_batch_size
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.training.trainer import TrainingContext, train_model
@@ -57,11 +57,11 @@ def main() -> None:
             shards=tuple(shards),
             new_rows=options.samples,
             max_reuse=1.0,
-            batch_size=SAMPLES_PER_THREAD,
+            batch_size=compute_batch_size(1),
             parent=Weights(inspect_model_file(model).sha256, str(model)),
         )
         list(pool.map(measure_speed, [replace(job, new_rows=256)] * threads))  # loads the kernels
-        threaded = replace(job, threads=threads, batch_size=threads * job.batch_size)
+        threaded = replace(job, threads=threads, batch_size=compute_batch_size(threads))
         speedups: list[float] = []
         limits: list[float] = []
         for _ in range(options.rounds):

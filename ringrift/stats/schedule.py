@@ -9,8 +9,9 @@ GROWTH_SCALE = 0.15
 LAPTOP_START_ROWS = 20_000
 MAX_SAMPLES_PER_GAME = 32
 """The default of `pipeline.max_samples_per_game`."""
-SAMPLES_PER_THREAD = 128
-"""With fewer samples of a step, the threads would wait too long for the optimizer."""
+SINGLE_THREAD_BATCH_SIZE = 128
+SAMPLES_PER_EXTRA_THREAD = 64
+"""With more, a large host takes too few steps. With fewer, threads wait for the optimizer."""
 WARM_START_SAMPLES = 20_000
 """Number of teacher samples required for the first training job of a warm start."""
 
@@ -34,7 +35,12 @@ def training_core_count(cores: int) -> int:
 
 def count_useful_threads(batch_size: int) -> int:
     """Return the number of threads among which a small model's training step can be divided."""
-    return max(1, round(batch_size / SAMPLES_PER_THREAD))
+    return 1 + max(0, round((batch_size - SINGLE_THREAD_BATCH_SIZE) / SAMPLES_PER_EXTRA_THREAD))
+
+
+def compute_batch_size(threads: int) -> int:
+    """Return the batch size for which `count_useful_threads` returns `threads`."""
+    return SINGLE_THREAD_BATCH_SIZE + (threads - 1) * SAMPLES_PER_EXTRA_THREAD
 
 
 def window_rows(seen: int, start: int = LAPTOP_START_ROWS) -> int:

@@ -93,11 +93,11 @@ def test_job_divides_each_step_among_its_threads_and_is_reproducible(shard, tmp_
         run_id="1" * 32,
         out_dir=str(tmp_path),
         shards=(Weights(shard.sha256, str(shard.path)),),
-        new_rows=384,
-        batch_size=384,
+        new_rows=256,
+        batch_size=256,
         preset="scout",
         threads=8,
     )
     context = TrainingContext(lambda progress: None, lambda: False, group=CPU)
     assert train_model(job, context).sha256 == train_model(job, context).sha256
-    assert sizes == {(128, 128, 128)}
+    assert sizes == {(86, 85, 85)}

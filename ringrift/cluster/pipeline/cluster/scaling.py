@@ -19,7 +19,7 @@ from ringrift.cluster.pipeline.shared import BEST_FIRST_COST, scale_search_budge
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import GPU_TRACK, TrainingWork
 from ringrift.settings.schema import MAX_SIMULATIONS, PipelineSettings
-from ringrift.stats.schedule import MAX_SAMPLES_PER_GAME, SAMPLES_PER_THREAD, long_game_factor
+from ringrift.stats.schedule import MAX_SAMPLES_PER_GAME, compute_batch_size, long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
 BASE_DECISIONS_PER_S: Final = 1_200.0
@@ -27,8 +27,9 @@ BASE_DECISIONS_PER_S: Final = 1_200.0
 MAX_SCALE: Final = 64
 MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
-SELFPLAY_JOBS_PER_THREAD: Final = 4
-"""One training thread keeps up with about three cores at 12 simulations, and five at 24."""
+YOUNG_JOBS_PER_THREAD: Final = 1.7
+MATURE_JOBS_PER_THREAD: Final = 4.0
+"""The self-play jobs that one training thread keeps up with, for the cheap and the deep search."""
 MAX_TRAINING_THREADS: Final = 8
 MAX_SURPLUS_SIMULATIONS: Final = 384
 """KataGo averages about 400 simulations per move."""
@@ -147,9 +148,10 @@ def scale_batch_size(
     nodes = (it for it in state.members.nodes() if it.is_schedulable and it.id not in unavailable)
     trainers = (it.boot_record.abilities for it in nodes if it.boot_record is not None)
     slots = max((it.slots for it in trainers if "training" in it.kinds), default=1)
-    needed = math.ceil(playing / SELFPLAY_JOBS_PER_THREAD)
+    is_deep = is_mature(state, config, settings)
+    needed = math.ceil(playing / (MATURE_JOBS_PER_THREAD if is_deep else YOUNG_JOBS_PER_THREAD))
     threads = min(needed, limit_threads(slots), MAX_TRAINING_THREADS)
-    return max(settings.batch_size, threads * SAMPLES_PER_THREAD if threads > 1 else 0)
+    return max(settings.batch_size, compute_batch_size(threads) if threads > 1 else 0)
 
 
 def count_selfplay_samples(

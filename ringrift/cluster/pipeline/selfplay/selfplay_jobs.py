@@ -15,7 +15,7 @@ from ringrift.cluster.pipeline.selfplay.containment import compute_queue_allowan
 from ringrift.cluster.pipeline.selfplay.fair_share import FairShareScheduler
 from ringrift.cluster.pipeline.selfplay.opponents import FORMER_CHAMPIONS, add_former_champion
 from ringrift.cluster.pipeline.shared import scale_search_budget
-from ringrift.cluster.pipeline.training.training_jobs import compute_round_samples, needs_warm_start
+from ringrift.cluster.pipeline.training.training_jobs import compute_round_games, needs_warm_start
 from ringrift.cluster.state.commands import AddWork, Command, SetConfigMode
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import (
@@ -136,9 +136,7 @@ def _limit_shard(state: ClusterState, config: str, settings: PipelineSettings, s
     With larger shards, training would receive several rounds concurrently. A young run would then
     improve its model less often than on a single slot, and learn less from the same games.
     """
-    totals = state.shards.selfplay_totals_for(config)
-    samples = compute_round_samples(state, config, settings)
-    games = max(settings.games_per_shard, samples * totals.games / max(1, totals.full_rows))
+    games = compute_round_games(state, config, settings)
     # The first items of a large cluster are all queued before any game, and would flood the index.
     return math.ceil(max(slots / 2, games / min(MAX_SHARDS_PER_ROUND, max(1, slots))))
 

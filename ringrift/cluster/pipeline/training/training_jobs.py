@@ -1,5 +1,6 @@
 """Queue a training job when a configuration has enough new samples."""
 
+import math
 from collections.abc import Set as AbstractSet
 from itertools import islice
 
@@ -69,6 +70,7 @@ from ringrift.stats.schedule import (
     training_threshold,
     window_rows,
 )
+from ringrift.wire.archive import is_archive_run
 from ringrift.wire.presets import GROWTH_STEPS, find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
@@ -78,6 +80,8 @@ MIN_GPU_STEPS = 1_000
 
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
+MAX_BACKLOG_ROUNDS = 1.25
+"""Limit on the samples that arrived during a `scout` job and count as new for the next one."""
 MAX_JOBS_PER_ROUND = 3
 """Each job lists its whole window of shards, so more would block the event loop."""
 MAX_SHARDS_PER_ROUND = 500
@@ -215,6 +219,32 @@ def compute_round_samples(state: ClusterState, config: str, settings: PipelineSe
     return round(threshold * factor)
 
 
+def compute_round_games(state: ClusterState, config: str, settings: PipelineSettings) -> float:
+    """Return the games between two jobs on a single slot, which plays whole shards."""
+    totals = state.shards.selfplay_totals_for(config)
+    samples = compute_round_samples(state, config, settings)
+    return max(settings.games_per_shard, samples * totals.games / max(1, totals.full_rows))
+
+
+def _limit_backlog(
+    state: ClusterState, config: str, settings: PipelineSettings, job: TrainingWork
+) -> TrainingWork:
+    """Keep a job short while training is slower than self-play.
+
+    Otherwise each job would be longer than the previous one, and self-play would use ever older
+    models. The surplus games are still drawn from the window, but less often.
+    """
+    previous = next(iter_track(state, config, training_track(job)), None)
+    totals = state.shards.selfplay_totals_for(config)
+    has_imports = any(is_archive_run(state.shards.rows[it].facts.run_id) for it in job.shards)
+    if previous is None or job.preset or has_imports:
+        return job
+    games = MAX_BACKLOG_ROUNDS * compute_round_games(state, config, settings)
+    backlog = math.ceil(games * totals.full_rows / max(1, totals.games))
+    since = _count_samples_since(state, config, previous.index, job.new_rows)
+    return replace(job, new_rows=min(job.new_rows, backlog + since))
+
+
 def plan_training_job(
     state: ClusterState,
     row: ConfigRow,
@@ -298,7 +328,7 @@ def plan_training_job(
     network = job.preset or (None if parent is None else find_preset(architecture_name(parent)))
     if network in GROWTH_STEPS and not needs.gpu:
         batch_size = scale_batch_size(state, row.name, settings, unreachable | blocked)
-        job = replace(job, batch_size=batch_size)
+        job = _limit_backlog(state, row.name, settings, replace(job, batch_size=batch_size))
     reference = None if parent is None or is_new else find_reference(state, parent)
     track = training_track(job)
     plateaus = 0 if reference is None else count_plateaus(state, reference, track, job.rows_seen)

@@ -54,9 +54,12 @@ def start_selfplay(cluster, jobs):
 @pytest.mark.parametrize(
     ("slots", "playing", "settings", "threads"),
     [
-        (16, 4, {}, 1),
-        (16, 5, {}, 2),
-        (16, 16, {}, 4),
+        (16, 1, {}, 1),
+        (16, 3, {}, 2),
+        (16, 10, {}, 6),
+        (16, 4, {"deep_search_samples": 1}, 1),
+        (16, 5, {"deep_search_samples": 1}, 2),
+        (16, 16, {"deep_search_samples": 1}, 4),
         (64, 64, {}, 8),
         (16, 16, {"scale_with_throughput": False}, 1),
         (16, 16, {"network": "tiny"}, 1),
@@ -67,8 +70,8 @@ def test_small_model_trains_on_the_threads_that_its_games_need(slots, playing, s
     cluster.join("large", slots=slots, cores=slots, core_gflops=100)
     start_selfplay(cluster, playing)
     job = cluster.plan()[""]
-    assert job.payload.batch_size == 128 * threads
-    assert job.payload.learning_rate == pytest.approx(3e-3 * threads**0.5)
+    assert job.payload.batch_size == 64 + 64 * threads
+    assert job.payload.learning_rate == pytest.approx(3e-3 * (job.payload.batch_size / 128) ** 0.5)
     item = cluster.state.work.rows[cluster.do(job).item]
     assert [count_required_slots(item, it) for it in (slots, 4)] == [threads, min(threads, 2)]
 
@@ -79,8 +82,8 @@ def test_threads_are_limited_by_the_largest_node_that_can_train_and_the_job_goes
     cluster.join("medium", slots=12, cores=12, core_gflops=100)
     start_selfplay(cluster, 64)
     job = cluster.plan()[""]
-    assert (job.payload.batch_size, job.target) == (6 * 128, "medium")
-    assert cluster.plan(frozenset({"medium"}))[""].payload.batch_size < 6 * 128
+    assert (job.payload.batch_size, job.target) == (448, "medium")
+    assert cluster.plan(frozenset({"medium"}))[""].payload.batch_size < 448
 
 
 def test_configurations_spread_over_the_fast_nodes():
