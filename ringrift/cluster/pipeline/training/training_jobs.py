@@ -42,6 +42,7 @@ from ringrift.cluster.pipeline.training.archive import (
     ArchiveSelection,
     Coverage,
     count_recent_selfplay_samples,
+    is_archive,
     select_archive_shards,
 )
 from ringrift.cluster.pipeline.training.fine_tuning import (
@@ -70,7 +71,6 @@ from ringrift.stats.schedule import (
     training_threshold,
     window_rows,
 )
-from ringrift.wire.archive import is_archive_run
 from ringrift.wire.presets import GROWTH_STEPS, find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
@@ -81,7 +81,7 @@ MIN_GPU_STEPS = 1_000
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
 MAX_BACKLOG_ROUNDS = 1.25
-"""Limit on the samples that arrived during a `scout` job and count as new for the next one."""
+"""The maximum rounds of samples that arrive during a `scout` job and count as new for the next."""
 MAX_JOBS_PER_ROUND = 3
 """Each job lists its whole window of shards, so more would block the event loop."""
 MAX_SHARDS_PER_ROUND = 500
@@ -236,7 +236,7 @@ def _limit_backlog(
     """
     previous = next(iter_track(state, config, training_track(job)), None)
     totals = state.shards.selfplay_totals_for(config)
-    has_imports = any(is_archive_run(state.shards.rows[it].facts.run_id) for it in job.shards)
+    has_imports = any(is_archive(state.shards.rows[sha256]) for sha256 in job.shards)
     if previous is None or job.preset or has_imports:
         return job
     games = MAX_BACKLOG_ROUNDS * compute_round_games(state, config, settings)
