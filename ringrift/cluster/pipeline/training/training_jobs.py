@@ -42,7 +42,6 @@ from ringrift.cluster.pipeline.training.archive import (
     ArchiveSelection,
     Coverage,
     count_recent_selfplay_samples,
-    is_archive,
     select_archive_shards,
 )
 from ringrift.cluster.pipeline.training.fine_tuning import (
@@ -236,7 +235,7 @@ def _limit_backlog(
     """
     previous = next(iter_track(state, config, training_track(job)), None)
     totals = state.shards.selfplay_totals_for(config)
-    has_imports = any(is_archive(state.shards.rows[sha256]) for sha256 in job.shards)
+    has_imports = any(not state.shards.rows[sha256].item for sha256 in job.shards)
     if previous is None or job.preset or has_imports:
         return job
     games = MAX_BACKLOG_ROUNDS * compute_round_games(state, config, settings)

@@ -1,5 +1,6 @@
 """A `scout` job stays short while training is slower than self-play."""
 
+import pytest
 from msgspec.structs import replace
 
 from ringrift.cluster.state import commands as c
@@ -47,10 +48,10 @@ def test_copy_into_a_new_architecture_counts_the_whole_window():
     assert (job.preset, job.new_rows) == ("scout32", 14 * SHARD_SAMPLES)
 
 
-def test_games_that_were_imported_during_a_job_all_count():
+@pytest.mark.parametrize("run_id", [f"{1:016x}{ARCHIVE_RUN_SUFFIX}", "f" * 32])
+def test_games_that_were_imported_during_a_job_all_count(run_id):
     cluster = Cluster(games_per_shard=32)
     item = cluster.do(cluster.plan()[""]).item
-    run_id = f"{1:016x}{ARCHIVE_RUN_SUFFIX}"
     facts = replace(shard(999), run_id=run_id, decisions=9_000, full_rows=9_000)
     cluster.do(c.ImportGames(shard=facts, written_ms=0, source="old", by="n"))
     cluster.complete(item)
