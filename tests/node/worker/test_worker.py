@@ -29,6 +29,7 @@ from ringrift.node.worker.workspace import (
     fetch_without_peers,
 )
 from ringrift.sim.disk import MemoryDisk
+from ringrift.stats.schedule import compute_batch_size
 from tests.support.cluster.state.cluster import join_command, sha, shard, training
 from tests.support.node.data.blob_cluster import put_blob, random_content
 from tests.support.node.worker.harness import NODE, open_node
@@ -75,7 +76,7 @@ async def test_node_with_more_slots_than_claim_limit_can_claim(
 
 
 @pytest.mark.extended
-async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path: Path) -> None:
+async def test_training_takes_a_slot_per_thread_by_preempting_selfplay(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         games = [await node.queue(games=100_000) for _ in range(9)]
         worker = node.worker("good", 0.2, slots=9)
@@ -90,7 +91,8 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
             await sleep_until(lambda: all_have_shards() and count_selfplay() == 9)
             (shard, *_) = node.state.shards.rows
             await node.propose(CancelWork(item=games.pop(), by="n"))
-            training_item = await node.add(training((shard,)), priority=100)
+            work = replace(training((shard,)), batch_size=compute_batch_size(threads=2))
+            training_item = await node.add(work, priority=100)
             await sleep_until(lambda: node.item(training_item).state == "completed")
             (trained,) = node.state.models.rows.values()
             assert trained.training.steps == 20  # 10 for each thread
