@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -22,7 +23,7 @@ import torch
 
 from benchmarks import onnx_peer
 from benchmarks.inference import sample_positions, time_rounds
-from ringrift.engine.compiler.jit import kernel
+from ringrift.engine.compiler.jit import numba
 from ringrift.engine.compiler.vectors import Array, Emitter, Scalar, Tile, simd_intrinsic
 from ringrift.engine.config import Config
 from ringrift.train.cpu.folding import fold_batch_norm
@@ -39,6 +40,7 @@ from ringrift.train.cpu.int8_products import (
     GROUP_QUADS,
     QUAD,
     TileSums,
+    fit_registers,
     select_instruction_set,
 )
 from ringrift.train.cpu.tile import aligned_zeros, select_tile, tile_width
@@ -51,7 +53,7 @@ CHUNKS = {1: (1,), 64: (64, 8)}
 LOGITS_PER_POSITION = 150
 MAX_PEER_ERROR = 0.1
 REPEATS = 100
-PEAK_GROUPS = 10_000
+PEAK_GROUPS = 96_000
 MIN_ROUNDS = 20
 
 
@@ -122,7 +124,8 @@ def compare(folded: Network, planes: np.ndarray, batch: int) -> str:
     return f"{ours_us:.1f} µs, {min(peers_us) / ours_us:.1f}× the fastest peer ({times})"
 
 
-@kernel
+# A `kernel` would be cached, and its key does not cover the code that it calls in `train.cpu`.
+@numba.njit
 def repeat_convolution(
     tile: Tile, w: Int8Workspace, x: np.ndarray, weight: np.ndarray, steps: np.ndarray
 ) -> None:
@@ -132,19 +135,22 @@ def repeat_convolution(
 
 @simd_intrinsic
 def add_products(code: Emitter, x: Array, weight: Array, count: Scalar, out: Array) -> None:
-    """Add `count` groups of products to a tile's sums, from operands that stay in the L1 cache."""
-    sums = TileSums(code)
-    with code.loop(count) as step:
-        at = code.build.and_(step, step.type(1))  # The compiler would hoist constant products.
-        group = weight.view(2, GROUP_QUADS, code.columns.stop, QUAD)[at]
+    """Add the products of `count` groups of one row and strip, from operands in the L1 cache."""
+    code, together = fit_registers(code)
+    tiles = [TileSums(code) for _ in range(together)]
+    with code.count(count, code.rows * together) as step:
+        # The compiler would hoist constant products.
+        at = code.build.and_(code.build.lshr(step, step.type(5)), step.type(1))
+        groups = weight.view(2, together, GROUP_QUADS, code.columns.stop, QUAD)[at]
         rows = x.view(2, code.rows, GROUP_CHANNELS)[at]
-        sums.add_group([rows[row] for row in range(code.rows)], group)
-    for row in range(code.rows):
+        for strip, sums in enumerate(tiles):
+            sums.add_group([rows[row] for row in range(code.rows)], groups[strip])
+    for sums, row in product(tiles, range(code.rows)):
         for total in sums.convert_row(row):
             out.add_lanes(total)
 
 
-@kernel
+@numba.njit
 def repeat_products(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
     add_products(tile, x, weight, PEAK_GROUPS, out)
 
@@ -161,7 +167,7 @@ def measure_convolution(folded: Network) -> str:
     multiply = partial(repeat_products, tile, w.inputs.ravel(), weight.ravel(), x[1, 0])
     seconds, peak_seconds = time_rounds([convolve, multiply], MIN_ROUNDS).min(axis=1)
     rate = REPEATS * board.cells * np.prod(shape) / seconds
-    peak = PEAK_GROUPS * GROUP_CHANNELS * len(tile[0]) * tile_width(tile) / peak_seconds
+    peak = PEAK_GROUPS * GROUP_CHANNELS * tile_width(tile) / peak_seconds
     return (
         f"{rate / 1e9:.0f} billion multiply-adds per second, {rate / peak:.0%} of the peak of "
         f"{select_instruction_set()}"

@@ -9,6 +9,7 @@ multiply-adds.
 """
 
 from dataclasses import replace
+from functools import reduce
 from typing import NamedTuple
 
 import numpy as np
@@ -33,6 +34,7 @@ from ringrift.train.cpu.int8_products import (
     MAX_WEIGHT,
     QUAD,
     TileSums,
+    fit_registers,
 )
 from ringrift.train.cpu.tile import aligned_copy, aligned_zeros, max_rows, tile_width
 
@@ -139,27 +141,47 @@ def _multiply_taps(
     out: Array,
 ) -> None:
     """Convolve the quantized `inputs`, and write max(result, floor) to `out`."""
+    code, together = fit_registers(code)
     build, width, flat = code.build, code.columns.stop, inputs.view(0)
     strips, taps, groups = weight.shape[:3]
     weight = weight.view(strips, taps, groups, GROUP_QUADS, width, QUAD)
-    with code.loop(strips) as strip, code.loop(offsets.shape[0], code.rows) as top:
-        sums = TileSums(code)
+    last_strip = build.sub(strips, strips.type(1))
+    off_board = build.mul(offsets.shape[0], inputs.shape[1])
+    with code.count(strips, together) as first, code.loop(offsets.shape[0], code.rows) as top:
+        indices = [build.add(first, first.type(i)) for i in range(together)]
+        tiles = [(code.minimum(index, last_strip), TileSums(code)) for index in indices]
         with code.loop(taps) as tap:
-            rows = [flat.shifted(offsets.shifted(top)[i][tap].scalar()) for i in range(code.rows)]
-            with code.loop(groups) as group:
-                first = build.mul(group, group.type(GROUP_CHANNELS))
-                sums.add_group([row.shifted(first) for row in rows], weight[strip][tap][group])
-        native, left = replace(code, lanes=sums.columns.step), build.mul(strip, strip.type(width))
-        scales, biases = (
-            [replace(each, code=native).shifted(left)[column].vector() for column in sums.columns]
-            for each in (steps, bias)
-        )
-        scales = [each.times(native.broadcast(input_step)) for each in scales]
-        for row in range(code.rows):
-            target = replace(out, code=native).shifted(top)[row].shifted(left)
-            for i, total in enumerate(sums.convert_row(row)):
-                result = total.times(scales[i]) + biases[i]
-                target[sums.columns[i]].store(result.clamp_min(native.broadcast(floor)))
+            starts = [offsets.shifted(top)[i][tap].scalar() for i in range(code.rows)]
+            # On the small boards, about one tap in seven is off the board and adds nothing.
+            on_board = [build.icmp_signed("!=", start, off_board) for start in starts]
+            with build.if_then(reduce(build.or_, on_board)), code.loop(groups) as group:
+                channel = build.mul(group, group.type(GROUP_CHANNELS))
+                rows = [flat.shifted(start).shifted(channel) for start in starts]
+                for strip, sums in tiles:
+                    sums.add_group(rows, weight[strip][tap][group])
+        for strip, sums in tiles:
+            left = build.mul(strip, strip.type(width))
+            scaling = steps.shifted(left), input_step, bias.shifted(left), floor
+            for row in range(code.rows):
+                _store_row(sums, row, *scaling, out.shifted(top)[row].shifted(left))
+
+
+def _store_row(
+    sums: TileSums,
+    row: int,
+    steps: Array,
+    input_step: Scalar,
+    bias: Array,
+    floor: Scalar,
+    out: Array,
+) -> None:
+    """Write max(sum * step * input_step + bias, floor) for one row of a tile."""
+    native = replace(out.code, lanes=sums.columns.step)
+    steps, bias, out = (replace(each, code=native) for each in (steps, bias, out))
+    for column, total in zip(sums.columns, sums.convert_row(row), strict=True):
+        scale = steps[column].vector().times(native.broadcast(input_step))
+        result = total.times(scale) + bias[column].vector()
+        out[column].store(result.clamp_min(native.broadcast(floor)))
 
 
 @kernel

@@ -5,6 +5,7 @@ The limits below keep each intermediate sum in range, so they all give exactly t
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial, reduce
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ MAX_GROUP_WEIGHT: Final = (2**15 - 1) // MAX_ACTIVATION
 
 A group has two such sums: for the first two channels of each quad, and for the last two.
 """
+_SINGLE_ROW_COLUMNS: Final = 4
 
 _BYTE, _HALF, _WORD = ir.IntType(8), ir.IntType(16), ir.IntType(32)
 
@@ -89,6 +91,19 @@ def select_instruction_set(max_lanes: int = 16) -> str:
         for name, (lanes, _, _) in _INSTRUCTION_SETS.items()
         if lanes <= max_lanes and name in (*TARGET_FEATURES, "portable")
     )
+
+
+def fit_registers(code: Emitter) -> tuple[Emitter, int]:
+    """Return the tile for 8-bit sums, and the number of its strips to compute together.
+
+    AVX2 has 16 registers, and a group needs four for each row and four for each column. A float
+    tile would spill its sums to an unaligned stack, which costs a third to two thirds of the speed.
+    """
+    name = select_instruction_set(code.lanes)
+    if name not in ("avx2", "ssse3"):
+        return code, 1
+    columns = code.columns.stop // _INSTRUCTION_SETS[name][0]
+    return replace(code, rows=1), max(1, _SINGLE_ROW_COLUMNS // columns)
 
 
 class TileSums:
