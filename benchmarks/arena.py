@@ -13,6 +13,7 @@ from ringrift.player.analyzer_cache import AnalyzerCache
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.search import WinEvaluator
+from ringrift.stats.comparison import Comparison, estimate_difference
 from ringrift.stats.scores import Histogram, Score, confidence_interval
 from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import make_value_function
@@ -86,3 +87,9 @@ def format_win_rate(histogram: Histogram) -> str:
     """Format a win rate with its 95% interval and the number of games."""
     score, low, high = confidence_interval(histogram)
     return f"{score:.1%} [{100 * low:.1f}, {100 * high:.1f}] of {Score(histogram).games} games"
+
+
+def format_elo(histogram: Histogram) -> str:
+    """Format the lone player's Elo lead with its 95% interval and the number of games."""
+    lead = estimate_difference(histogram)
+    return f"{Comparison(lead.elo, lead.low, lead.high)} Elo in {lead.games} games"

@@ -7,7 +7,8 @@ The peers cannot compute lookahead features, so every runtime gets them ready-ma
 computes as many logits as a placement has. Each peer runs in float and in its own 8 bits, and a
 batch of 64 also in chunks that stay in the cache. The speedup is over the fastest of those.
 
-The peak is the rate of the same 8-bit instructions on operands that stay in the L1 cache.
+The peak is the rate of the same 8-bit instructions on operands that stay in the L1 cache. Taps that
+are off the board do not count towards a convolution's rate.
 """
 
 import argparse
@@ -166,7 +167,8 @@ def measure_convolution(folded: Network) -> str:
     convolve = partial(repeat_convolution, tile, w, x, weight, steps)
     multiply = partial(repeat_products, tile, w.inputs.ravel(), weight.ravel(), x[1, 0])
     seconds, peak_seconds = time_rounds([convolve, multiply], MIN_ROUNDS).min(axis=1)
-    rate = REPEATS * board.cells * np.prod(shape) / seconds
+    taps_on_board = np.count_nonzero(w.neighbors < board.cells * channels)
+    rate = REPEATS * taps_on_board * channels**2 / seconds
     peak = PEAK_GROUPS * GROUP_CHANNELS * tile_width(tile) / peak_seconds
     return (
         f"{rate / 1e9:.0f} billion multiply-adds per second, {rate / peak:.0%} of the peak of "
