@@ -24,6 +24,8 @@ MAX_GROUP_WEIGHT: Final = (2**15 - 1) // MAX_ACTIVATION
 
 A group has two such sums: for the first two channels of each quad, and for the last two.
 """
+_TEMPORARY_REGISTERS: Final = GROUP_QUADS + 3
+"""One row's activations, two partial sums and a vector of ones."""
 _SINGLE_ROW_COLUMNS: Final = 4
 
 _BYTE, _HALF, _WORD = ir.IntType(8), ir.IntType(16), ir.IntType(32)
@@ -96,13 +98,19 @@ def select_instruction_set(max_lanes: int = 16) -> str:
 def fit_registers(code: Emitter) -> tuple[Emitter, int]:
     """Return the tile for 8-bit sums, and the number of its strips to compute together.
 
-    AVX2 has 16 registers, and a group needs four for each row and four for each column. A float
-    tile would spill its sums to an unaligned stack, which costs a third to two thirds of the speed.
+    Without dot products, a group's weights take four registers for each column. A float tile would
+    then spill its sums, which costs a third to two thirds of the speed with AVX2. If not even two
+    rows fit, a single wide row reads its weights from memory.
     """
     name = select_instruction_set(code.lanes)
-    if name not in ("avx2", "ssse3"):
+    lanes, quads, _ = _INSTRUCTION_SETS[name]
+    if quads == 1:
         return code, 1
-    columns = code.columns.stop // _INSTRUCTION_SETS[name][0]
+    columns = code.columns.stop // lanes
+    registers = 32 if name == "avx512bw" else 16
+    rows = (registers - _TEMPORARY_REGISTERS) // columns - quads
+    if rows > 1:
+        return replace(code, rows=min(rows, code.rows)), 1
     return replace(code, rows=1), max(1, _SINGLE_ROW_COLUMNS // columns)
 
 
