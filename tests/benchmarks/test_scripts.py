@@ -40,6 +40,8 @@ SMALL_RUNS = {
     "experiments.curves": "--seeds 1",
     "experiments.first_turn": "builtin --openings 2 --simulations 2",
     "experiments.heuristic": "--config hex8_2p --games 4",
+    "experiments.int8_cost": "hex8_2p --games 4",
+    "experiments.missed_wins": "hex8_2p --games 2",
     "experiments.promotion": "--challengers 10 --runs 1",
     "experiments.promotion_churn": "--trials 1 --equal-trials 1 --rows 1",
     "experiments.ratings": "--runs 2",
