@@ -137,12 +137,12 @@ def repeat_convolution(
 @simd_intrinsic
 def add_products(code: Emitter, x: Array, weight: Array, count: Scalar, out: Array) -> None:
     """Add the products of `count` groups of one row and strip, from operands in the L1 cache."""
-    code, together = fit_registers(code)
-    tiles = [TileSums(code) for _ in range(together)]
-    with code.count(count, code.rows * together) as step:
-        # The compiler would hoist constant products.
+    code, strips_per_pass = fit_registers(code)
+    tiles = [TileSums(code) for _ in range(strips_per_pass)]
+    with code.count(count, code.rows * strips_per_pass) as step:
+        # Switch operands every 32 groups, because the compiler would hoist constant products.
         at = code.build.and_(code.build.lshr(step, step.type(5)), step.type(1))
-        groups = weight.view(2, together, GROUP_QUADS, code.columns.stop, QUAD)[at]
+        groups = weight.view(2, strips_per_pass, GROUP_QUADS, code.columns.stop, QUAD)[at]
         rows = x.view(2, code.rows, GROUP_CHANNELS)[at]
         for strip, sums in enumerate(tiles):
             sums.add_group([rows[row] for row in range(code.rows)], groups[strip])

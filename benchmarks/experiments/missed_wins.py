@@ -2,9 +2,9 @@
 
     python -m benchmarks.experiments.missed_wins CONFIG... [--games 100] [--simulations 32]
 
-The built-in model plays itself at equal simulations. One seat asks the engine for a win at every
-leaf that starts a turn, and is not charged for that. Its gain is therefore an upper bound for any
-better lookahead with this model. All seats take a win at the root, as the served player does.
+The built-in model plays itself at equal simulations. One seat runs the win finder at every leaf
+that starts a turn, and that time is not counted. Its gain estimates what a better lookahead could
+add to this model. All seats take a win at the root, as the served player does.
 """
 
 import argparse
@@ -23,17 +23,19 @@ from ringrift.train.search.search import Budget, Search
 from ringrift.train.tactics.wins import WinFinder
 
 
-class LeafOracle:
-    """A search of one position at a time, whose evaluator can ask the engine for wins."""
+class WinCheckingPlayer:
+    """A player that searches one position at a time, and can run the win finder at leaves."""
 
-    def __init__(self, tables: Tables, model: Evaluator, simulations: int, *, asks: bool) -> None:
+    def __init__(
+        self, tables: Tables, model: Evaluator, simulations: int, *, check_leaves: bool
+    ) -> None:
         self._model = model
-        self._asks = asks
+        self._check_leaves = check_leaves
         self._finder = WinFinder(tables)
         self._budget = Budget(simulations, simulations, "best-first")
         self._search = Search(tables, self, slots=1, simulations=simulations)
-        self.questions = 0
-        self.wins = 0
+        self.checked_leaves = 0
+        self.missed_wins = 0
 
     def evaluate(self, planes: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         logits, values = self._model.evaluate(planes)
@@ -41,10 +43,10 @@ class LeafOracle:
         leaf = forest.leaf[0]
         state = forest.state[0, leaf]
         starts_turn = leaf > 0 and state[PHASE] == RING_PLACEMENT and state[PART] == 0
-        if self._asks and starts_turn and values[0, 0] < 0.99:
-            self.questions += 1
+        if self._check_leaves and starts_turn and values[0, 0] < 0.99:
+            self.checked_leaves += 1
             if self._finder.find(state.copy()).line:
-                self.wins += 1
+                self.missed_wins += 1
                 values[0] = np.eye(values.shape[1])[0]
         return logits, values
 
@@ -63,12 +65,12 @@ class LeafOracle:
 def measure(config: Config, options: argparse.Namespace) -> str:
     tables = tables_for(config)
     model = load_evaluator(config, builtin.get_model_path(config.name), seed=0, device="cpu")
-    exact = LeafOracle(tables, model, options.simulations, asks=True)
-    plain = LeafOracle(tables, model, options.simulations, asks=False)
+    exact = WinCheckingPlayer(tables, model, options.simulations, check_leaves=True)
+    plain = WinCheckingPlayer(tables, model, options.simulations, check_leaves=False)
     histogram = Arena(config, tables).play(exact, plain, options.games, options.seed)
     return (
-        f"{config.name}: {format_elo(histogram)}, after finding {exact.wins} further wins "
-        f"at {exact.questions} leaves"
+        f"{config.name}: {format_elo(histogram)}; "
+        f"{exact.missed_wins} missed wins at {exact.checked_leaves} leaves"
     )
 
 

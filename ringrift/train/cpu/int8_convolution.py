@@ -141,14 +141,18 @@ def _multiply_taps(
     out: Array,
 ) -> None:
     """Convolve the quantized `inputs`, and write max(result, floor) to `out`."""
-    code, together = fit_registers(code)
+    code, strips_per_pass = fit_registers(code)
     build, width, flat = code.build, code.columns.stop, inputs.view(0)
     strips, taps, groups = weight.shape[:3]
     weight = weight.view(strips, taps, groups, GROUP_QUADS, width, QUAD)
     last_strip = build.sub(strips, strips.type(1))
     off_board = build.mul(offsets.shape[0], inputs.shape[1])
-    with code.count(strips, together) as first, code.loop(offsets.shape[0], code.rows) as top:
-        indices = [build.add(first, first.type(i)) for i in range(together)]
+    with (
+        code.count(strips, strips_per_pass) as first,
+        code.loop(offsets.shape[0], code.rows) as top,
+    ):
+        indices = [build.add(first, first.type(i)) for i in range(strips_per_pass)]
+        # An incomplete last pass repeats its final strip, to stay in bounds.
         tiles = [(code.minimum(index, last_strip), TileSums(code)) for index in indices]
         with code.loop(taps) as tap:
             starts = [offsets.shifted(top)[i][tap].scalar() for i in range(code.rows)]

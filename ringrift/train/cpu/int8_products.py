@@ -99,7 +99,7 @@ def fit_registers(code: Emitter) -> tuple[Emitter, int]:
     """Return the tile for 8-bit sums, and the number of its strips to compute together.
 
     Without dot products, a group's weights take four registers for each column. A float tile would
-    then spill its sums, which costs a third to two thirds of the speed with AVX2. If not even two
+    then spill its sums, which costs a quarter to a third of the speed with AVX2. If fewer than two
     rows fit, a single wide row reads its weights from memory.
     """
     name = select_instruction_set(code.lanes)

@@ -8,13 +8,14 @@ import torch
 
 from ringrift.builtin import ladder
 from ringrift.engine.compiler.jit import TARGET_FEATURES, numba
+from ringrift.engine.compiler.vectors import Emitter
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.cpu import int8_convolution, int8_products
 from ringrift.train.cpu.folding import fold_batch_norm
 from ringrift.train.cpu.fused import FusedNetwork
 from ringrift.train.cpu.int8_convolution import allocate_workspace, quantize_weights
-from ringrift.train.cpu.int8_products import MAX_ACTIVATION, select_instruction_set
+from ringrift.train.cpu.int8_products import MAX_ACTIVATION, fit_registers, select_instruction_set
 from ringrift.train.cpu.tile import make_tile
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.network.weights import load_weights
@@ -58,6 +59,23 @@ def test_instruction_set_sums_without_overflow(name, instead):
     assert np.all(np.abs(rounded * steps - weight) <= 0.501 * steps)
     inputs = w.inputs[w.neighbors // CHANNELS].astype(np.int64)
     assert np.array_equal(out, np.einsum("cti,tio->co", inputs, rounded))
+
+
+@pytest.mark.parametrize(
+    ("name", "shape", "rows", "strips_per_pass"),
+    [
+        ("avx2", (6, 2, 8), 1, 2),
+        ("avx2", (4, 3, 8), 1, 1),
+        ("avx512bw", (8, 2, 16), 8, 1),
+        ("avx512bw", (6, 4, 16), 2, 1),
+        ("avx512vnni", (6, 4, 16), 6, 1),
+        ("dotprod", (6, 2, 8), 6, 1),
+    ],
+)
+def test_tile_shrinks_only_if_its_sums_would_spill(name, shape, rows, strips_per_pass, instead):
+    instead(select_instruction_set, lambda _lanes: name)
+    fitted, strips = fit_registers(Emitter(None, *shape))
+    assert (fitted.rows, strips) == (rows, strips_per_pass)
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "square19_2p", "hexagonal_4p"])
