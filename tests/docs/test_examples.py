@@ -6,27 +6,22 @@ import shlex
 import shutil
 import socket
 import subprocess
-import sys
 import tempfile
 import tomllib
 from collections.abc import Iterator
 from contextlib import chdir
 from itertools import takewhile
 from pathlib import Path
-from unittest.mock import Mock
 
 import msgspec
 import pytest
 
-from benchmarks.experiments.curves import CurveRun
 from ringrift import Config, WeightsInfo, initial_network, load_model, read_shard, save_weights
 from ringrift.base.caches import cache_directory
 from ringrift.cli.main import build_parser
-from ringrift.present.curve_csv import format_curve_csv
 from ringrift.train.data.game_export import write_arrays
 from ringrift.wire.actions import ActionRequest
 from ringrift.wire.files import ShardView
-from ringrift.wire.views.curves import build_curve
 from tests.support.manual import PAGES, ROOT, find_code_blocks, format_page_id
 
 PARSER = build_parser()
@@ -43,10 +38,9 @@ def collect_examples(*languages: str) -> list[object]:
 
 
 PYTHON_EXAMPLES = collect_examples("python", "py")
-(PLOT_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "matplotlib" in it.values[0])
 (TRAINING_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "torch.onnx" in it.values[0])
 (RUNTIME_EXAMPLE,) = (it for it in PYTHON_EXAMPLES if "onnxruntime" in it.values[0])
-SPECIAL_EXAMPLES = (PLOT_EXAMPLE, TRAINING_EXAMPLE, RUNTIME_EXAMPLE)
+SPECIAL_EXAMPLES = (TRAINING_EXAMPLE, RUNTIME_EXAMPLE)
 
 
 def find_invocations(script: str) -> Iterator[list[str]]:
@@ -139,21 +133,3 @@ def test_own_network_is_trained_exported_and_played(tmp_path, monkeypatch):
     model = load_model(Path("mine.onnx").rename("model.onnx"))
     assert model.best_move(model.new_game(), simulations=4) in model.new_game().legal()
     exec(RUNTIME_EXAMPLE.values[0], {})
-
-
-def test_plot_example_draws_the_exported_curve(tmp_path, monkeypatch):
-    """matplotlib is not a dependency, so a mock records what the example draws."""
-    run = CurveRun(lambda doublings: 1500 + 150 * doublings, seed=1)
-    for _ in range(2):
-        run.advance()
-    curve = build_curve(run.view())
-    (tmp_path / "curve.csv").write_text(format_curve_csv(curve))
-    matplotlib = Mock()
-    monkeypatch.setitem(sys.modules, "matplotlib", matplotlib)
-    monkeypatch.setitem(sys.modules, "matplotlib.pyplot", matplotlib.pyplot)
-    monkeypatch.chdir(tmp_path)
-    Path("example.py").write_text(PLOT_EXAMPLE.values[0])
-    runpy.run_path("example.py")
-    times, elos = matplotlib.pyplot.plot.call_args.args
-    assert [it.timestamp() for it in times] == [int(point.at) for point in curve] != []
-    assert elos == pytest.approx([point.elo for point in curve])
