@@ -11,9 +11,15 @@ from ringrift.train.inference.check_inputs import build_check_planes
 from ringrift.train.network import Network
 
 MAX_VALUE_ERROR: Final = 0.015
-"""Limit on the RMS change of the win probabilities. A change of 0.012 costs about 8 Elo."""
-MAX_POLICY_ERROR: Final = 0.25
-"""The same for the logits, after subtracting each position's mean change."""
+"""Limit on the mean absolute change of the win probabilities. Trained models reach 0.006.
+
+The RMS change would let one of the few open positions in the check reject a sound model.
+"""
+MAX_POLICY_ERROR: Final = 0.5
+"""Limit on the RMS change of the logits, after subtracting each position's mean change.
+
+On `square8_2p`, a change of 0.6 costs about 30 Elo, and the slower float32 about 40 at equal time.
+"""
 _CHECKED_POSITIONS: Final = 32
 _CHECKED_LOGITS: Final = 256
 """For each position. All logits of a large board would take longer than the rest of the check."""
@@ -31,7 +37,7 @@ def measure_int8_errors(
     values = (found.wins.softmax(1) - expected.wins.softmax(1)).numpy()
     logits = found.policy.numpy().take(wanted) - expected.policy.numpy().take(wanted)
     variances = logits.reshape(count, -1).var(axis=1)
-    return float(np.sqrt(np.mean(values**2))), float(np.sqrt(variances.mean()))
+    return float(np.abs(values).mean()), float(np.sqrt(variances.mean()))
 
 
 def fuse_in_best_precision(folded: Network) -> FusedNetwork:

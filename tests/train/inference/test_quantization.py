@@ -1,5 +1,7 @@
 """Models run in 8 bits on the CPU unless that is inaccurate, and search skips flagged wins."""
 
+from types import SimpleNamespace
+
 import numpy as np
 import pytest
 import torch
@@ -12,10 +14,12 @@ from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
 from ringrift.player.search import WinEvaluator
-from ringrift.train.cpu.fused import FLAGGED_WIN_PROBABILITY
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.cpu.fused import FLAGGED_WIN_PROBABILITY, FusedNetwork
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.inference.evaluator import Evaluator, EvaluatorError, load_evaluator
+from ringrift.train.inference.quantization import MAX_VALUE_ERROR, measure_int8_errors
 from ringrift.train.lookahead.features import compute_features
 from ringrift.train.lookahead.turns import WINS
 from ringrift.train.network import initial_network
@@ -72,6 +76,29 @@ def test_model_that_quantizes_badly_runs_in_float32_and_says_so(spoil, caplog):
         spoil(network)
     assert Evaluator(network).precision == "float32"
     assert "float32" in caplog.text
+
+
+def test_rounding_that_costs_less_than_float32_stays_in_8_bits():
+    network = load_builtin(SQUARE8)
+    with torch.no_grad():
+        for block in network.trunk.blocks:
+            block.first.norm.weight[0] *= 32
+            block.first.norm.bias[0] *= 32
+            block.second.filter.convolution.weight[:, 0] /= 32
+    assert Evaluator(network).precision == "int8"
+
+
+def test_one_inaccurate_position_does_not_reject_a_model():
+    exact = FusedNetwork(fold_batch_norm(load_builtin(HEX8)))
+
+    def round_badly(planes, wanted):
+        outputs = exact(planes, wanted)
+        wins = outputs.wins.clone()
+        wins[0] = torch.log(0.8 * wins[0].softmax(0) + torch.tensor([0.2, 0.0]))
+        return SimpleNamespace(wins=wins, policy=outputs.policy)
+
+    value_error, _ = measure_int8_errors(exact, round_badly, generate_positions(HEX8, 32))
+    assert 0.1 / 32 < value_error < MAX_VALUE_ERROR
 
 
 def test_8_bits_are_refused_for_a_network_without_kernels():
