@@ -13,7 +13,7 @@ from ringrift.train.network import Network
 MAX_VALUE_ERROR: Final = 0.015
 """Limit on the mean absolute change of the win probabilities. Trained models reach 0.006.
 
-The RMS change would let one of the few open positions in the check reject a sound model.
+An RMS limit would reject an accurate model because of a single outlier among the positions.
 """
 MAX_POLICY_ERROR: Final = 0.5
 """Limit on the RMS change of the logits, after subtracting each position's mean change.
