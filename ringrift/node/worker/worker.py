@@ -126,6 +126,7 @@ class Worker:
         self._next_claim_at = 0.0
         self._waiting_since: float | None = None
         self._close_reason: str | None = None
+        self._selfplay_stop_reason: str | None = None
 
     def progress(self, *, preemptible: bool = True) -> dict[ClaimKey, ProgressView]:
         """Return the latest progress of each attempt, keyed by (item, claim).
@@ -196,6 +197,10 @@ class Worker:
         """Request that every job save its results and exit."""
         for attempt in self._attempts.values():
             attempt.stop(reason)
+
+    def stop_selfplay(self, reason: str) -> None:
+        """Stop self-play until the node restarts. Its jobs save their games."""
+        self._selfplay_stop_reason = reason
 
     def record_result(self, item: Item, command: FinalCommand) -> None:
         """Record a job's result in the circuit breakers, to prevent crash loops."""
@@ -284,6 +289,8 @@ class Worker:
                 attempt.stop("the claim is no longer valid")
             elif drain_reason is not None:
                 attempt.stop(drain_reason)
+            elif attempt.item.kind == "selfplay" and self._selfplay_stop_reason is not None:
+                attempt.preempt(self._selfplay_stop_reason)
             elif attempt.is_preemptible and self._is_near_timeout(attempt):
                 attempt.preempt("time limit reached")
             elif attempt.is_preemptible:
@@ -321,8 +328,9 @@ class Worker:
             return self._close_reason or admission.reason
         # Check locally first, because even an empty claim adds an entry to the Raft log.
         skipped = self.list_skipped_work()
+        stopped = () if self._selfplay_stop_reason is None else ("selfplay",)
         claimable = self._replica.state.filter_claimable_kinds(
-            self._workspace.node_id, admission.kinds, skipped
+            self._workspace.node_id, (it for it in admission.kinds if it not in stopped), skipped
         )
         now = self._clock.now()
         circuits: dict[Kind, CircuitState] = {

@@ -179,6 +179,8 @@ class Runner:
             if not is_budget_used(state, record, self.limits, pipeline):
                 return None
             self._last_training = LastTraining(record.config)
+            # No model would train on further games, which the other cores would keep playing.
+            node.worker.stop_selfplay("budget used")
         for command in self._last_training.plan(state, pipeline):
             await node.context.propose(command)
         if not self._last_training.poll(node.context.state()):

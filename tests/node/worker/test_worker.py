@@ -267,6 +267,18 @@ async def test_concurrent_recoveries_are_all_counted(tmp_path: Path) -> None:
         assert node.record.metrics["recovered"] == 8
 
 
+async def test_stopped_selfplay_ends_its_job_and_claims_no_other(tmp_path: Path) -> None:
+    async with open_node(tmp_path) as node:
+        await node.queue()
+        worker = node.worker("good", 3600.0, slots=2)
+        async with node.run_worker(worker):
+            await sleep_until(lambda: worker.slots.busy == 1)
+            worker.stop_selfplay("budget used")
+            waiting = await node.queue()
+            await sleep_until(lambda: not worker.claims())
+            assert node.item(waiting).claim is None
+
+
 async def test_close_releases_all_claims(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         items = [await node.queue(games=4_000), await node.queue(games=4_000)]

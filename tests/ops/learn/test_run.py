@@ -78,6 +78,22 @@ async def test_budget_ends_with_training_although_none_is_due(tmp_path: Path, li
     assert record.cpu_s >= (limits.cpu_s or 0)
 
 
+async def test_selfplay_stops_during_the_last_training_job(tmp_path: Path) -> None:
+    never = {"pipeline.min_new_samples": "9000000", "pipeline.max_new_samples": "9000000"}
+    request = make_request(assignments=never)
+    await run(make_runner(tmp_path, request=request, until=count_games))
+    running: list[set[str]] = []
+
+    def has_trained_for_a_while(state: ClusterState) -> bool:
+        running.append({item.kind for item in state.work.claimed()})
+        return sum("training" in kinds for kinds in running) >= 8 and len(running[-1]) == 1
+
+    # At this pace no job ends by itself, so the run times out if self-play keeps the second slot.
+    options = {"limits": Limits(games=1), "pace_s": 3600, "until": has_trained_for_a_while}
+    await run(make_runner(tmp_path, request=request, **options))
+    assert {"training"} in running
+
+
 async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
     before = child_processes()
 
