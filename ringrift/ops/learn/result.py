@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from ringrift.base.format import format_duration, plural
 from ringrift.cluster.state.models import Model
+from ringrift.cluster.state.state import ClusterState
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.ops.learn.directory import RunDirectory, RunRecord
 from ringrift.settings.directory import NodePaths
@@ -21,19 +22,23 @@ class RunModel:
 
 @dataclass(frozen=True, slots=True)
 class RunResult:
-    """A run's usage and models. `best` is the champion or, if there is none, the newest model."""
+    """A run's usage and models. `best` is the champion or the newest model."""
 
     config: str
     games: int
     cpu_seconds: float
     best: RunModel | None
     newest: RunModel | None
-    has_champion: bool
+    champion: RunModel | None
 
 
 def read_result(directory: RunDirectory, record: RunRecord) -> RunResult:
     """Read the Raft log of a run whose node has run."""
-    state = inspect_log(NodePaths(directory.path)).state
+    return build_result(inspect_log(NodePaths(directory.path)).state, directory, record)
+
+
+def build_result(state: ClusterState, directory: RunDirectory, record: RunRecord) -> RunResult:
+    """Describe a run's state."""
 
     def describe(model: Model | None) -> RunModel | None:
         if model is None:
@@ -45,9 +50,20 @@ def read_result(directory: RunDirectory, record: RunRecord) -> RunResult:
     champion = describe(None if row is None else state.models.rows.get(row.champion or ""))
     newest = describe(next(state.models.newest_first(record.config), None))
     games = state.shards.totals_for(record.config).games
-    return RunResult(
-        record.config, games, record.cpu_s, champion or newest, newest, champion is not None
-    )
+    best = newest if champion is None or _is_improving(state, record.config) else champion
+    return RunResult(record.config, games, record.cpu_s, best, newest, champion)
+
+
+def _is_improving(state: ClusterState, config: str) -> bool:
+    """Return whether a model of this run won the latest test.
+
+    The untested models are then likely to be stronger still. Tests are spaced, so a young run's
+    champion can trail its newest model by 150 Elo.
+    """
+    for model in state.models.newest_first(config):
+        if model.verdict is not None and model.verdict.decision != "undecided":
+            return model.verdict.decision == "promoted" and model.training is not None
+    return False
 
 
 def format_result(result: RunResult) -> list[str]:
@@ -57,11 +73,18 @@ def format_result(result: RunResult) -> list[str]:
     ]
     best = result.best
     newest = result.newest
+    champion = result.champion
     if best is None or newest is None:
         return [*lines, "No model was trained yet. Repeat the command to continue."]
     if newest != best:
         lines.append(f"Newest model (generation {newest.generation}, not promoted): {newest.path}")
-    role = "the champion" if result.has_champion else "the newest; none was promoted yet"
     if not best.is_trained:
         role = "the starting model, which no other has beaten yet"
+    elif champion is None:
+        role = "the newest; none was promoted yet"
+    elif champion == best:
+        role = "the champion"
+    else:
+        lines.append(f"Champion (generation {champion.generation}): {champion.path}")
+        role = "untested, but the run was still improving"
     return [*lines, f"Best model (generation {best.generation}, {role}): {best.path}"]

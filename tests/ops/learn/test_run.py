@@ -54,7 +54,7 @@ async def test_run_promotes_a_model_and_names_its_file(tmp_path: Path) -> None:
     )
     state = await run(runner)
     result = read_result(runner.directory, runner.record)
-    assert result.best.sha256 == state.configs.rows[CONFIG].champion
+    assert result.champion.sha256 == state.configs.rows[CONFIG].champion
     assert Path(result.best.path).is_file()
     assert format_result(result)[-1].endswith(result.best.path)
     assert runner.directory.read().cpu_s > 0
