@@ -269,14 +269,15 @@ async def test_concurrent_recoveries_are_all_counted(tmp_path: Path) -> None:
 
 async def test_stopped_selfplay_ends_its_job_and_claims_no_other(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
-        await node.queue()
-        worker = node.worker("good", 3600.0, slots=2)
+        await node.queue(games=100_000)
+        worker = node.worker("good", 0.2, slots=2)
         async with node.run_worker(worker):
-            await sleep_until(lambda: worker.slots.busy == 1)
+            await sleep_until(lambda: node.state.shards.rows)
             worker.stop_selfplay("budget used")
-            waiting = await node.queue()
-            await sleep_until(lambda: not worker.claims())
-            assert node.item(waiting).claim is None
+            pending = await node.queue()
+            # The deadline is shorter than the item's timeout, which would also stop the job.
+            await sleep_until(lambda: not worker.claims(), timeout_s=20)
+            assert node.item(pending).state == "pending"
 
 
 async def test_close_releases_all_claims(tmp_path: Path) -> None:

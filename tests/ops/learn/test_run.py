@@ -88,7 +88,7 @@ async def test_selfplay_stops_during_the_last_training_job(tmp_path: Path) -> No
         running.append({item.kind for item in state.work.claimed()})
         return sum("training" in kinds for kinds in running) >= 8 and len(running[-1]) == 1
 
-    # At this pace no job ends by itself, so the run times out if self-play keeps the second slot.
+    # At this pace no job finishes, so the run times out if self-play keeps the second slot.
     options = {"limits": Limits(games=1), "pace_s": 3600, "until": has_trained_for_a_while}
     await run(make_runner(tmp_path, request=request, **options))
     assert {"training"} in running
