@@ -17,7 +17,7 @@ from ringrift.cluster.pipeline.evaluation.candidates import CandidateLifecycle, 
 from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
 from ringrift.cluster.pipeline.models import cpu_champions, seeding
 from ringrift.cluster.pipeline.selfplay.allocation import Shares
-from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.pipeline.shared import effective_section
 from ringrift.cluster.pipeline.training.retirement import compact_models, retire
@@ -115,7 +115,7 @@ def build_controllers(
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
         if shared.awaits_initial_configs(ctx.state, ctx.profile):
             return []
-        slots = count_active_slots(ctx.state, ctx.unreachable())
+        slots = ctx.state.members.count_active_slots(ctx.unreachable())
         return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares(), ctx.blocked_slots())
 
     def queue_training(ctx: ControlContext) -> Sequence[Command]:

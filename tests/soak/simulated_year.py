@@ -30,7 +30,7 @@ from ringrift.cluster.pipeline.cluster import expiry
 from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.cluster.pipeline.selfplay import fair_share
 from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.pipeline.training.retirement import retire
 from ringrift.cluster.pipeline.training.trainers import count_required_slots
@@ -325,7 +325,10 @@ class Simulation:
         wall_ms = START_MS + int(now * 1000)
         return [
             ("format", lambda: plan_format_upgrade(state, offline)),
-            ("populator", lambda: self.populate(count_active_slots(state, offline), wall_ms)),
+            (
+                "populator",
+                lambda: self.populate(state.members.count_active_slots(offline), wall_ms),
+            ),
             ("training-trigger", lambda: schedule_training(state, settings, offline)),
             ("retirement", lambda: retire(state, settings, next(self.turns), wall_ms)),
             ("evaluation", lambda: schedule_evaluations(state, settings)),

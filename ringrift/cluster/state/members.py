@@ -8,7 +8,7 @@ A revoked or departed member keeps its row until the table is full. Then the old
 evicted, and its key is rejected like any unknown key.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Annotated, Literal
 
 import msgspec
@@ -264,6 +264,12 @@ class Members:
             row.id: row.boot_record.signs for row in self.nodes() if row.boot_record is not None
         }
         return None if UNSET in signs.values() else [node for node in signs if signs[node]]
+
+    def count_active_slots(self, dead: Container[str]) -> int:
+        """Return the total slots advertised by schedulable nodes that are not dead."""
+        rows = (row for row in self.nodes() if row.is_schedulable and row.id not in dead)
+        boots = (row.boot_record for row in rows)
+        return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
 
     def count_active(self, role: Role) -> int:
         """Count the members that have `role`, excluding revoked members."""

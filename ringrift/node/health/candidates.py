@@ -1,5 +1,6 @@
 """Explain what each candidate's promotion test is doing or waiting for. Performs no I/O."""
 
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.base.config_names import count_players
@@ -30,7 +31,12 @@ class BudgetTracker:
         self._delayed: dict[str, list[str]] = {}
 
     def update(
-        self, state: ClusterState, settings: PipelineSettings, now: float, now_ms: int
+        self,
+        state: ClusterState,
+        settings: PipelineSettings,
+        unreachable: AbstractSet[str],
+        now: float,
+        now_ms: int,
     ) -> frozenset[str]:
         """Check the most overdue configuration, and return the hashes of all delayed candidates."""
         due = [it for it in state.configs.rows if self._due_at.setdefault(it, now) <= now]
@@ -42,7 +48,8 @@ class BudgetTracker:
             self._delayed[config] = [
                 it.model.sha256
                 for it in tested
-                if not is_running(state, it) and not may_start_test(state, it, settings, now_ms)
+                if not is_running(state, it)
+                and not may_start_test(state, it, settings, unreachable, now_ms)
             ]
         return frozenset(sha256 for hashes in self._delayed.values() for sha256 in hashes)
 

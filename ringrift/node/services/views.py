@@ -107,7 +107,9 @@ class ViewService(Service):
             history=node.recorder,
             last_nodes=node.recorder.last_nodes,
             shares=self.compute_shares(),
-            over_budget=self._budget.update(replica.state, settings.pipeline, now, now_ms),
+            over_budget=self._budget.update(
+                replica.state, settings.pipeline, node.dead_nodes(), now, now_ms
+            ),
             settings=settings,
             joined=has_joined(replica.state, node.me, node.boot),
             planned_boot=is_planned_restart(node.options.previous_exit),

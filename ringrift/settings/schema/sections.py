@@ -448,7 +448,8 @@ class PipelineSettings(Section, frozen=True):
         Share,
         Meta(
             description="fraction of a configuration's compute time by which promotion tests are "
-            "spaced; a title's next test waits at most 30 minutes, and rating matches may add half"
+            "spaced; a title's next test waits at most 30 minutes per configuration that shares "
+            "a slot, and rating matches may add half"
         ),
     ] = 0.07
     priorities: Annotated[

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import format_duration
-from ringrift.cluster.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.pipeline.evaluation.budget import TEST_DELAY_MS
 from ringrift.cluster.state.formats import NEWEST
 from ringrift.sim.pipeline.cluster import Cluster
 from ringrift.sim.pipeline.faulty import SuppressingWorker
@@ -57,7 +57,7 @@ class ProgressChecker:
         is_expected = self._expects_promotions()
         if is_expected:
             cluster.counts.longest_wait_s = max(cluster.counts.longest_wait_s, waited_s)
-        if waited_s < PROMOTION_TIMEOUT_S + self._count_other_tests() * MAX_TEST_DELAY_MS / 1000:
+        if waited_s < PROMOTION_TIMEOUT_S + self._count_other_tests() * TEST_DELAY_MS / 1000:
             return
         text = f"clearly stronger candidates have waited for {format_duration(waited_s)}"
         if is_expected:

@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 
 from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.formats import LARGE_QUEUES
 from ringrift.cluster.state.members import Abilities
@@ -50,7 +50,9 @@ def test_fifty_large_nodes_fill_every_slot() -> None:
     for node in nodes:
         free = SLOTS
         while free:
-            for command in populator.decide(state, settings, count_active_slots(state, ()), shares):
+            for command in populator.decide(
+                state, settings, state.members.count_active_slots(()), shares
+            ):
                 ledger.do(command)
             claimed = ledger.claim(free, node).items
             assert claimed, f"the queue is exhausted at {state.work.live_count} items"

@@ -27,7 +27,7 @@ def ledger() -> Ledger:
 
 
 def read_status(ledger: Ledger, settings: Settings | None = None):
-    delayed = BudgetTracker().update(ledger.state, PipelineSettings(), 0, 0)
+    delayed = BudgetTracker().update(ledger.state, PipelineSettings(), frozenset(), 0, 0)
     return make_status(ledger, replace(make_observation(), over_budget=delayed, settings=settings))
 
 
@@ -57,11 +57,11 @@ def test_candidate_waits_for_the_budget_only_before_its_test(ledger):
 def test_budget_is_checked_again_after_the_interval(ledger):
     tracker = BudgetTracker()
     settings = PipelineSettings()
-    assert tracker.update(ledger.state, settings, 0, 0) == {sha(11)}
+    assert tracker.update(ledger.state, settings, frozenset(), 0, 0) == {sha(11)}
     win_promotion(ledger, sha(11))
 
-    assert tracker.update(ledger.state, settings, 1, 0) == {sha(11)}
-    assert not tracker.update(ledger.state, settings, BUDGET_CHECK_INTERVAL_S, 0)
+    assert tracker.update(ledger.state, settings, frozenset(), 1, 0) == {sha(11)}
+    assert not tracker.update(ledger.state, settings, frozenset(), BUDGET_CHECK_INTERVAL_S, 0)
 
 
 def test_required_panel_needs_three_evaluators(ledger):

@@ -1,6 +1,7 @@
 """Space a configuration's tests and rating matches by their share of its compute time."""
 
 from collections import defaultdict
+from collections.abc import Set as AbstractSet
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -12,8 +13,8 @@ from ringrift.cluster.state.work import EvaluationWork, Item
 from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TitleName
 
-MAX_TEST_DELAY_MS: Final = 30 * 60_000
-"""The longest pause between a title's tests. Where tests are dearest, they exceed their share."""
+TEST_DELAY_MS: Final = 30 * 60_000
+"""After this pause, a title's next test may exceed the share, if each configuration has a slot."""
 RATING_FRACTION: Final = 0.5
 """The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
 
@@ -29,8 +30,23 @@ class CoreTime(NamedTuple):
     total_s: float
 
 
+def compute_max_test_delay_ms(state: ClusterState, unreachable: AbstractSet[str]) -> float:
+    """Return the longest pause between a title's tests.
+
+    Configurations that share a slot wait longer. One test for each of the twelve takes about a CPU
+    hour, so with a fixed delay, two cores would run almost nothing else.
+    """
+    configs = sum(map(state.configs.is_active, state.configs.rows))
+    slots = max(1, state.members.count_active_slots(unreachable))
+    return TEST_DELAY_MS * max(1, configs / slots)
+
+
 def may_start_test(
-    state: ClusterState, challenge: Challenge, settings: PipelineSettings, now_ms: int
+    state: ClusterState,
+    challenge: Challenge,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str],
+    now_ms: int,
 ) -> bool:
     """Return whether tests are within their share, or the title has had none for too long."""
     config = challenge.model.config
@@ -38,7 +54,8 @@ def may_start_test(
     if spent.evaluation_s <= settings.evaluation_share * spent.total_s:
         return True
     finished = state.work.finished("evaluation", config)
-    recent = takewhile(lambda item: now_ms - (item.ended_at_ms or 0) < MAX_TEST_DELAY_MS, finished)
+    delay_ms = compute_max_test_delay_ms(state, unreachable)
+    recent = takewhile(lambda item: now_ms - (item.ended_at_ms or 0) < delay_ms, finished)
     return not any(_has_tested(state, item, challenge.title) for item in recent)
 
 

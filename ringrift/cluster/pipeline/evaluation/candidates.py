@@ -177,7 +177,10 @@ class Candidates:
             return []
         has_started = is_running(self._state, challenge) or self._is_queued(challenge)
         pipeline = self._evaluators.settings.pipeline
-        if not has_started and not may_start_test(self._state, challenge, pipeline, self._now_ms):
+        unreachable = self._evaluators.unreachable
+        if not has_started and not may_start_test(
+            self._state, challenge, pipeline, unreachable, self._now_ms
+        ):
             return []
         model, title, holder = challenge
         commands = source.plan()

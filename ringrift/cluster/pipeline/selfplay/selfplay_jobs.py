@@ -37,16 +37,6 @@ MAX_SHARDS_PER_ROUND = 16
 NAME = "populator"
 
 
-def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
-    """Return the total slots advertised by schedulable nodes that are not dead."""
-    boots = [
-        row.boot_record
-        for row in state.members.nodes()
-        if row.is_schedulable and row.id not in dead
-    ]
-    return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
-
-
 class SelfplayScheduler:
     """The self-play controller. Its only state is whether backpressure is active."""
 

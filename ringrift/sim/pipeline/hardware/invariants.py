@@ -8,7 +8,7 @@ from typing import Final
 from ringrift.base.config_names import count_players
 from ringrift.base.format import format_duration
 from ringrift.cluster.pipeline.cluster.tracks import is_gpu_model
-from ringrift.cluster.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.pipeline.evaluation.budget import compute_max_test_delay_ms
 from ringrift.cluster.pipeline.models.cpu_champions import find_cpu_champion
 from ringrift.cluster.state.models import Model
 from ringrift.cluster.state.work import EvaluationWork, Item
@@ -134,7 +134,8 @@ class FleetInvariants:
     def _compute_verdict_bound_s(self, config: str) -> float:
         """Return the time to wait for two tests and for slots, and to play `VERDICT_GAMES`."""
         cost_s = VERDICT_GAMES * self._test_s[config] / max(1, self._test_games[config])
-        return 2 * MAX_TEST_DELAY_MS / 1000 + cost_s + MAX_WAIT_S
+        delay_s = compute_max_test_delay_ms(self._cluster.state, frozenset()) / 1000
+        return 2 * delay_s + cost_s + MAX_WAIT_S
 
     def _measure(self, key: object, condition: bool) -> float:
         """Return for how long a condition has held without interruption."""

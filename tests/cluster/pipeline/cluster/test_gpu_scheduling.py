@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ringrift.cluster.pipeline.cluster.devices import has_gpu_node
 from ringrift.cluster.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
-from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.cluster.pipeline.training import training_jobs
 from ringrift.cluster.pipeline.training.trainers import count_required_slots
@@ -119,7 +119,7 @@ class Fleet:
             lambda: self.populator.decide(
                 state,
                 PIPELINE,
-                count_active_slots(state, unreachable),
+                state.members.count_active_slots(unreachable),
                 self.allocation.compute(state, PIPELINE, None, int(1000 * now)),
             ),
             lambda: training_jobs.schedule_training(state, PIPELINE, unreachable, self.full),

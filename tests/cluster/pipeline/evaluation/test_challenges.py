@@ -6,11 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.experiments.promotion import simulate_run
-from ringrift.cluster.pipeline.evaluation.budget import MAX_TEST_DELAY_MS
+from ringrift.cluster.pipeline.evaluation.budget import TEST_DELAY_MS
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.results import Refused
 from ringrift.cluster.state.work import EqualTime
+from ringrift.engine.config import CONFIGS
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from tests.support.cluster.pipeline.evaluation import (
     decide_promotions,
@@ -18,7 +19,7 @@ from tests.support.cluster.pipeline.evaluation import (
     schedule_evaluations,
 )
 from tests.support.cluster.pipeline.tracks import Cluster
-from tests.support.cluster.state.cluster import CONFIG, Ledger, match, sha
+from tests.support.cluster.state.cluster import CONFIG, Ledger, join_command, match, sha
 
 AMPLE = PipelineSettings(evaluation_share=1.0)
 SPENT = PipelineSettings(evaluation_share=0.0)
@@ -106,10 +107,28 @@ def test_imported_model_is_never_skipped(ledger):
 @pytest.mark.parametrize(("early_ms", "starts"), [(1, False), (0, True)])
 def test_budget_delays_the_next_test_only_for_a_limited_time(ledger, early_ms, starts):
     ledger.record(ledger.publish(6), CHAMPION, *EVEN)
-    due_ms = ledger.entries[-1].at_ms + MAX_TEST_DELAY_MS
+    due_ms = ledger.entries[-1].at_ms + TEST_DELAY_MS
     reject(ledger, sha(6))
     model = ledger.publish(7)
     assert list_tested(ledger, SPENT, now_ms=due_ms - early_ms) == [model] * starts
+
+
+@pytest.mark.parametrize(("early_ms", "starts"), [(1, False), (0, True)])
+@pytest.mark.parametrize(
+    ("paused", "unreachable", "factor"), [(0, set(), 1.5), (0, {"other"}, 3), (6, set(), 1)]
+)
+def test_configurations_that_share_a_slot_wait_longer_between_tests(
+    ledger, paused, unreachable, factor, early_ms, starts
+):
+    ledger.do(join_command("other"))  # Each of the two nodes has four slots.
+    for number, config in enumerate(it.name for it in CONFIGS if it.name != CONFIG):
+        mode = "paused" if number < paused else "active"
+        ledger.do(c.SetConfigMode(config=config, mode=mode, by="n"))
+    ledger.record(ledger.publish(6), CHAMPION, *EVEN)
+    now_ms = ledger.entries[-1].at_ms + factor * TEST_DELAY_MS - early_ms
+    reject(ledger, sha(6))
+    model = ledger.publish(7)
+    assert (model in list_tested(ledger, SPENT, unreachable=unreachable, now_ms=now_ms)) == starts
 
 
 def test_test_for_one_title_does_not_restart_the_delay_of_the_other():

@@ -41,7 +41,7 @@ def list_remaining_opponents(state: ClusterState, model: str) -> tuple[str, ...]
 
 def is_within_budget(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
     """Return whether a candidate's test may start, if no time has passed since the last."""
-    return may_start_test(state, find_challenge(state, model), settings, 0)
+    return may_start_test(state, find_challenge(state, model), settings, frozenset(), 0)
 
 
 def _list_evaluators(
