@@ -78,7 +78,7 @@ async def test_budget_ends_with_training_although_none_is_due(tmp_path: Path, li
     assert record.cpu_s >= (limits.cpu_s or 0)
 
 
-async def test_selfplay_stops_during_the_last_training_job(tmp_path: Path) -> None:
+async def test_last_training_job_runs_alone_and_must_finish(tmp_path: Path) -> None:
     never = {"pipeline.min_new_samples": "9000000", "pipeline.max_new_samples": "9000000"}
     request = make_request(assignments=never)
     await run(make_runner(tmp_path, request=request, until=count_games))
@@ -90,8 +90,12 @@ async def test_selfplay_stops_during_the_last_training_job(tmp_path: Path) -> No
 
     # At this pace no job finishes, so the run times out if self-play keeps the second slot.
     options = {"limits": Limits(games=1), "pace_s": 3600, "until": has_trained_for_a_while}
-    await run(make_runner(tmp_path, request=request, **options))
+    runner = make_runner(tmp_path, request=request, **options)
+    runner.record.completed = Limits(cpu_s=1)
+    await run(runner)
     assert {"training"} in running
+    # A run that counted as complete would never train on its last games.
+    assert runner.directory.read().completed is None
 
 
 async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
