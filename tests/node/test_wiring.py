@@ -8,7 +8,7 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
@@ -27,12 +27,16 @@ from ringrift.node.context import NodeContext
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.create import create_cluster
 from ringrift.node.lifecycle.format_snapshot import SnapshottingProposer
+from ringrift.node.lifecycle.member import Membership
 from ringrift.node.lifecycle.options import Options
+from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.net import local_peer
 from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.node import Node
 from ringrift.node.service import Service
 from ringrift.node.services import builtin_models
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.transfers import PeerTransfers
 from ringrift.settings.directory import NodePaths, write_identity
 from ringrift.settings.schema import Settings
 from ringrift.wire.certificates import Subject
@@ -309,3 +313,21 @@ async def test_format_is_raised_through_the_proposer_that_saves_a_snapshot(tmp_p
     async with build_node("standalone", tmp_path) as node:
         (loop,) = (it for it in node.context.supervisor._loops if it.name == "format")
     assert isinstance(loop.body.__self__.propose, SnapshottingProposer)
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("newest_format")
+@pytest.mark.parametrize("backup", [set(), {"file"}])
+async def test_stopping_node_leaves_only_if_no_file_is_stranded(tmp_path, monkeypatch, backup):
+    async def evacuate(transfers, stop_jobs, backed_up) -> set[str]:
+        return {"file"} - backed_up()
+
+    leave = AsyncMock()
+    monkeypatch.setattr(PeerTransfers, "evacuate", evacuate)
+    monkeypatch.setattr(Backups, "list_offsite_files", lambda _: backup)
+    monkeypatch.setattr(Membership, "leave", leave)
+    async with build_node("non-voter", tmp_path) as node:
+        monkeypatch.setattr(type(node.context.supervisor), "run", AsyncMock())
+        node.context.exit.request(EXIT_STOPPED, "test")
+        await node.run()
+    assert leave.called == bool(backup)

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from ringrift.cluster.state import commands as c
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.evacuation import Evacuation
-from ringrift.node.data.keeper import Keeper, KeeperClient
+from ringrift.node.data.keeper import VERIFIED_TTL_S, Keeper, KeeperClient
 from ringrift.node.data.replication import Replication
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.wire.http.requests import RequestError
@@ -261,6 +261,37 @@ async def test_keeper_refuses_until_it_has_applied_the_drain(autojump_clock: Moc
     keeper = Keeper("n", lambda: state, Disk(set()), bool, CLOCK, run_inline)
     for index, answer in ((state.index, b"confirmed"), (state.index + 1, b"refused")):
         assert await keeper.serve(b'{"node": "a", "index": %d, "verify_s": 1}' % index) == answer
+
+
+async def test_keeper_resumes_slow_hashing_and_repeats_it_later(autojump_clock: MockClock) -> None:
+    fleet = Fleet(["a"])
+    for number in range(6):
+        fleet.add_shard("a", number)
+    fleet.replicate()
+    disk = Disk(fleet.disks["n"])
+
+    async def run_slowly(function):
+        await trio.sleep(1)
+        return function()
+
+    keeper = Keeper("n", lambda: fleet.ledger.state, disk, bool, CLOCK, run_slowly)
+    queries = SimpleNamespace(request=lambda node, topic, body: keeper.serve(body))
+    client = KeeperClient(queries, keeper.state, CLOCK)
+    assert await client.confirm_stop("a", ["n"]) == {"n"}
+    assert [await client.confirm_drain("a", ["n"]) for _ in range(2)] == [set(), {"n"}]
+    disk.corrupt.add(sha(0))
+    await trio.sleep(VERIFIED_TTL_S + 1)
+    assert await client.confirm_stop("a", ["n"]) == set()
+
+
+async def test_keeper_that_drains_while_hashing_refuses(autojump_clock: MockClock) -> None:
+    fleet = Fleet(["a"])
+    fleet.add_shard("a", 1)
+    fleet.replicate()
+    disk = Disk(fleet.disks["n"])
+    disk.scrub = lambda hashes: fleet.drain("n")
+    keeper = Keeper("n", lambda: fleet.ledger.state, disk, bool, CLOCK, run_inline)
+    assert await keeper.serve(b'{"node": "a", "index": 1, "verify_s": 1}') == b"refused"
 
 
 def test_obstacle_names_each_node_that_could_take_the_files() -> None:

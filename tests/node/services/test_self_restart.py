@@ -85,3 +85,22 @@ async def test_stuck_breaker_restarts_the_node_only_if_peers_succeed(node, missi
 def test_reboot_lifts_the_limit():
     assert not may_restart(previous_at=100, machine_booted_at=0, now=300)
     assert may_restart(previous_at=100, machine_booted_at=200, now=300)
+
+
+async def test_voter_waits_for_the_others_and_records_its_restart_first(
+    node, autojump_clock, monkeypatch, nursery
+):
+    monkeypatch.setattr(self_restart.self_restart, "find_stuck_breaker", Mock())
+    linked = {"a"}
+    node.state = lambda: SimpleNamespace(voters=("a", "b", "n"))
+    node.connected_peers = lambda: frozenset(linked)
+    recorded = []
+    service = self_restart.SelfRestartService(
+        node, lambda reason: recorded.append(node.paths.self_restart.exists())
+    )
+    nursery.start_soon(service.run, Mock())
+    await trio.sleep(200)
+    assert not recorded and not node.paths.self_restart.exists()
+    linked.add("b")
+    await trio.sleep(100)
+    assert recorded == [True]
