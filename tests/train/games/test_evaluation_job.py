@@ -1,8 +1,10 @@
 """Evaluation jobs: whole, split and reversed matches."""
 
 import itertools
+import json
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 
 from ringrift.engine.baselines import RANDOM_NAME
@@ -27,6 +29,7 @@ from ringrift.wire.job import (
     Progress,
     Weights,
 )
+from ringrift.wire.match_details import MatchDetails
 from tests.support.replacing import ObjectPatcher
 from tests.support.train.search import ConstantEvaluator
 
@@ -211,3 +214,43 @@ def test_match_is_as_concurrent_as_its_faster_backend_needs(limits, monkeypatch)
     monkeypatch.setattr(evaluation, "_choose_concurrency", Mock(side_effect=limits))
     assert run_to_completion(opponent=MODEL, openings=3).finals == expected.finals
     assert play.call_args.kwargs["concurrent_games"] == 8
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("reverse", [False, True])
+def test_details_name_each_games_players_and_winner(tmp_path, reverse: bool):
+    path = tmp_path / "details.json"
+    options = {"config": "hex8_3p", "openings": 2, "first_opening": 5, "simulations": 0}
+    done = run_to_completion(reverse=reverse, details_path=path, record_games=True, **options)
+    details = msgspec.json.decode(path.read_bytes(), type=MatchDetails)
+    wins = [sum(it.winner == seat for seat, it in enumerate(block, 1)) for block in details.endings]
+    assert tuple(wins) == done.blocks
+    assert (details.candidate.moves > details.opponent.moves) == reverse
+    lone = RANDOM_NAME if reverse else MODEL.sha256
+    records = [json.loads(bytes(record)) for record in details.records]
+    assert [record["models"].index(lone) for record in records] == [0, 1, 2] * 2
+    winners = [ending.winner for block in details.endings for ending in block]
+    assert [record["result"]["winner"] for record in records] == winners
+
+
+def test_timed_match_gives_both_models_the_time_and_selects_even_openings(monkeypatch):
+    create = Mock()
+    play = Mock(return_value=None)
+    monkeypatch.setattr(evaluation, "TimedPlayer", create)
+    monkeypatch.setattr(evaluation, "play_match", play)
+    run(opponent=MODEL, move_ms=5)
+    assert [call.args[2] for call in create.call_args_list] == [0.005, 0.005]
+    assert play.call_args.kwargs["search"] is not None
+
+
+@pytest.mark.extended
+def test_server_plays_the_opponents_moves_and_its_rejections_are_reported(tmp_path, monkeypatch):
+    server = Mock(rejected=3, first_rejection="illegal")
+    server.choose.side_effect = lambda positions: [int(it.legal[0]) for it in positions]
+    monkeypatch.setattr(evaluation, "ServerPlayer", lambda tables, url: {"url": server}[url])
+    path = tmp_path / "details.json"
+    run_to_completion(opponent="server-1", opponent_url="url", openings=1, details_path=path)
+    details = msgspec.json.decode(path.read_bytes(), type=MatchDetails)
+    assert (details.rejected, details.first_rejection, details.records) == (3, "illegal", ())
+    assert details.opponent.moves == sum(len(it.args[0]) for it in server.choose.mock_calls) > 0
+    assert server.mock_calls[-1][0] == "close"

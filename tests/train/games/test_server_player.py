@@ -75,6 +75,20 @@ def test_unusable_replies_are_counted_until_the_server_counts_as_broken(monkeypa
         player.choose([position] * 10)
 
 
+@pytest.mark.extended
+def test_server_that_recovers_between_unusable_replies_keeps_playing(monkeypatch) -> None:
+    game = Game.new("hex8_2p")
+    moves = iter(["first", *[game.legal()[0], "later"] * 12])
+    player = connect(
+        monkeypatch,
+        TABLES,
+        "http://server",
+        lambda _: httpx.Response(200, json={"move": next(moves)}),
+    )
+    player.choose([get_position(game)] * 25)
+    assert (player.rejected, "first" in player.first_rejection) == (13, True)
+
+
 @pytest.mark.parametrize(("route", "is_sent"), [("/move", True), ("/ai/move", False)])
 def test_token_goes_only_to_the_route_that_needs_it(monkeypatch, route: str, is_sent: bool) -> None:
     monkeypatch.setenv("RINGRIFT_SERVE_TOKEN", "secret")

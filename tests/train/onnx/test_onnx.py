@@ -33,6 +33,7 @@ from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import even_utility
 from ringrift.train.inference.utilities import compute_utilities
 from ringrift.train.network.architecture import PRESETS
+from ringrift.train.onnx.evaluator import OnnxEvaluator
 from ringrift.train.onnx.export import export_onnx
 from ringrift.train.onnx.session import OnnxNetwork
 from tests.support.cli import ringrift
@@ -61,6 +62,10 @@ def compare_with_pytorch(name: str, preset: str, changes: dict) -> None:
     assert (exported.config, len(outputs)) == (config, 2 if config.players == 2 else 3)
     for head, output in outputs.items():
         assert np.abs(output - expected[head].numpy()).max() < 0.001, head
+    evaluator = OnnxEvaluator(exported, tables_for(config))
+    found = (*evaluator.evaluate(planes.numpy()), evaluator.wins)
+    wanted = (outputs["policy"], *compute_utilities(outputs["wins"], outputs.get("ranks")))
+    assert all(map(np.allclose, found, wanted, strict=True))
 
 
 @pytest.mark.extended
