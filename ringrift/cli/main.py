@@ -135,6 +135,18 @@ def exit_on_error() -> Generator[None]:
         raise SystemExit(error.exit_code) from None
 
 
+def flush_output() -> None:
+    """Flush before Python does, which would replace the exit code if the reader has gone."""
+    try:
+        sys.stdout.flush()
+    except BrokenPipeError:
+        from ringrift.cli.shared.streams import discard_output
+
+        discard_output()
+    except OSError:
+        return  # The output remains in the buffer, and Python reports the error as it exits.
+
+
 @private_by_default()
 def main() -> None:
     """Run the command given in `sys.argv`."""
@@ -174,3 +186,5 @@ def main() -> None:
 
         discard_output()
         raise SystemExit(0) from None
+    finally:
+        flush_output()

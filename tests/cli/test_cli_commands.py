@@ -501,6 +501,17 @@ def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
 
 
 @pytest.mark.extended
+def test_buffered_output_exits_cleanly_on_a_closed_pipe(monkeypatch) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "wb") as closed:
+        command = build_command("doctor", "--list", "python")
+        done = subprocess.run(command, stdout=closed, stderr=subprocess.PIPE, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+@pytest.mark.extended
 def test_init_repeats_the_profile_in_its_next_steps(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
