@@ -5,10 +5,12 @@ import socket
 import subprocess
 import sys
 from contextlib import contextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
 from ringrift.node.net import local_peer
+from ringrift.node.net.owner_only import OwnerOnly
 
 CLIENT = """
 import socket, sys
@@ -47,6 +49,18 @@ def test_connection_that_tailscale_forwards_is_not_its_own(is_own, tmp_path) -> 
     (tmp_path / "tailscaled").symlink_to(os.path.realpath(sys.executable))
     with connect_from(tmp_path / "tailscaled") as (client, server):
         assert not is_own(client, server)
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a link does not rename a process")
+@pytest.mark.parametrize(("name", "is_served"), [("curl", True), ("tailscaled", False)])
+async def test_port_checks_the_process_at_the_clients_end(name, is_served, tmp_path) -> None:
+    (tmp_path / name).symlink_to(os.path.realpath(sys.executable))
+    own, other = AsyncMock(), AsyncMock()
+    with connect_from(tmp_path / name) as (client, server):
+        scope = {"type": "http", "path": "/audit", "client": client, "server": server}
+        await OwnerOnly(own, other)(scope, None, None)
+    assert (own.called, other.called) == (is_served, not is_served)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")

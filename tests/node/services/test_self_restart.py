@@ -1,5 +1,6 @@
 """A node restarts itself for a late GPU or a stuck breaker, at most once an hour."""
 
+from itertools import pairwise
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -64,6 +65,15 @@ async def test_gpu_is_taken_up_once_it_works_but_only_once_an_hour(
     assert await count_restarts(node, 200) == 1
     node.devices = GpuAllocator(["GPU-a"])
     assert await count_restarts(node, 8_000) == 0
+
+
+async def test_gpu_probes_slow_down_after_half_an_hour(node, autojump_clock, monkeypatch):
+    probed_at = []
+    monkeypatch.setattr(
+        self_restart, "query_gpus", lambda: probed_at.append(node.clock.now()) or ()
+    )
+    await count_restarts(node, 3_601)
+    assert [b - a for a, b in pairwise(probed_at)] == [60] * 28 + [600] * 3
 
 
 @pytest.mark.parametrize("missing", [None, "last tier", "peer", "sentinel", "leader"])
