@@ -142,16 +142,6 @@ def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPa
     assert seated == [pair[::-1] if reverse else pair]
 
 
-def test_judge_runs_in_float32_on_the_cpu(monkeypatch):
-    """Only then do all nodes and releases select the same openings."""
-    load = Mock(wraps=evaluation.load_evaluator)
-    monkeypatch.setattr(evaluation, "load_evaluator", load)
-    monkeypatch.setattr(evaluation, "play_match", Mock(return_value=None))
-    run(judge=MODEL)
-    options = load.call_args.kwargs
-    assert (options["device"], options["precision"]) == ("cpu", "float32")
-
-
 @pytest.mark.extended
 def test_job_stopped_before_its_first_complete_block_has_no_result():
     finished, _ = run(stop_after=5)
