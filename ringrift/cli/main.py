@@ -136,7 +136,7 @@ def exit_on_error() -> Generator[None]:
 
 
 def flush_output() -> None:
-    """Flush before Python does, which would replace the exit code if the reader has gone."""
+    """Flush standard output, because a closed pipe at interpreter shutdown causes exit code 120."""
     try:
         sys.stdout.flush()
     except BrokenPipeError:

@@ -512,6 +512,17 @@ def test_buffered_output_exits_cleanly_on_a_closed_pipe(monkeypatch) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.skipif(sys.platform != "linux", reason="it writes to /dev/full")
+def test_buffered_output_to_a_full_disk_fails_without_a_traceback(monkeypatch) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    with Path("/dev/full").open("wb") as full:
+        command = build_command("doctor", "--list", "python")
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, check=False)
+    assert done.returncode != 0
+    assert b"No space" in done.stderr and b"Traceback" not in done.stderr
+
+
+@pytest.mark.extended
 def test_init_repeats_the_profile_in_its_next_steps(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

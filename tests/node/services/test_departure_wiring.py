@@ -1,4 +1,4 @@
-"""The services give the departure rule the right evidence. `test_departure.py` tests the rule."""
+"""Drains and stops require the right replica confirmation from the node's services."""
 
 from unittest.mock import AsyncMock, Mock
 

@@ -14,7 +14,7 @@ from ringrift.settings.schema import PipelineSettings
 from ringrift.wire.actions import TitleName
 
 TEST_DELAY_MS: Final = 30 * 60_000
-"""After this pause, a title's next test may exceed the share, if each configuration has a slot."""
+"""The longest pause between a title's tests, with at least one slot per configuration."""
 RATING_FRACTION: Final = 0.5
 """The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.experiments.promotion import simulate_run
-from ringrift.cluster.pipeline.evaluation.budget import TEST_DELAY_MS
+from ringrift.cluster.pipeline.evaluation.budget import TEST_DELAY_MS, compute_max_test_delay_ms
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.results import Refused
@@ -129,6 +129,10 @@ def test_configurations_that_share_a_slot_wait_longer_between_tests(
     reject(ledger, sha(6))
     model = ledger.publish(7)
     assert (model in list_tested(ledger, SPENT, unreachable=unreachable, now_ms=now_ms)) == starts
+
+
+def test_cluster_without_reachable_slots_counts_as_one_slot(ledger):
+    assert compute_max_test_delay_ms(ledger.state, {"n"}) == TEST_DELAY_MS
 
 
 def test_test_for_one_title_does_not_restart_the_delay_of_the_other():
