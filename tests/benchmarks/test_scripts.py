@@ -53,7 +53,7 @@ SMALL_CONSTANTS = {
     "experiments.calibrate_anchors": {"GAMES": {"hex8": (2, 2, 2, 2)}},
     "experiments.value_loss": {"GAMES": 4},
 }
-NEED_SERVERS = {"compare_service", "serve_games", "time_limits"}
+NEED_SERVERS = {"compare_service", "long_run", "serve_games", "time_limits"}
 NEED_PEERS = {"runtimes"}
 
 
