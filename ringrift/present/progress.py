@@ -149,7 +149,7 @@ def describe_next_step(status: StatusView) -> str:
         return text.UNKNOWN
     config = min(configs, key=_rank_next_step)
     step = format_next_step(config)
-    if any(test.state == "budget" for test in config.candidates):
+    if _waits_for_budget(config):
         step += " · its test waits for budget"
     return step if len(configs) == 1 else f"{config.name}: {step}"
 
@@ -158,7 +158,12 @@ def _rank_next_step(config: ConfigView) -> tuple[float, ...]:
     step = config.next_step
     if step is None:
         return (inf,)
-    return _STAGE_ORDER.index(step.stage), step.eta_s or inf, step.games or inf
+    stage = _STAGE_ORDER.index(step.stage)
+    return _waits_for_budget(config), stage, step.eta_s or inf, step.games or inf
+
+
+def _waits_for_budget(config: ConfigView) -> bool:
+    return any(test.state == "budget" for test in config.candidates)
 
 
 def advise(status: StatusView) -> str:

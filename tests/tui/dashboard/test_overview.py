@@ -122,6 +122,17 @@ def test_next_step_follows_the_pipeline():
     assert "paused" in read_next_step()
 
 
+def test_next_step_passes_over_a_configuration_whose_test_waits():
+    ledger = start_from_builtin("a" * 64)
+    ledger.do(c.SetConfigMode(config="square8_4p", mode="active", by="n"))
+    candidate = ledger.publish(2)
+    assert describe_next_step(make_status(ledger)).startswith(CONFIG)
+
+    delayed = dataclasses.replace(make_observation(), over_budget=frozenset([candidate]))
+
+    assert describe_next_step(make_status(ledger, delayed)).startswith("square8_4p")
+
+
 def test_training_has_a_time_only_while_every_configuration_can_play():
     ledger = Ledger.bootstrap()
     item = ledger.add()
