@@ -348,12 +348,15 @@ def assess_node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
     """
     unhealthy = [loop for loop in loops if loop.healthy is False]
     if unhealthy:
-        more = f" (and {len(unhealthy) - 1} more)" if len(unhealthy) > 1 else ""
-        return False, f"loop {unhealthy[0].name}: {unhealthy[0].reason}{more}"
-    starting = [loop.name for loop in loops if loop.state == "starting"]
+        return False, f"loop {unhealthy[0].name}: {unhealthy[0].reason}{_count_others(unhealthy)}"
+    starting = [loop for loop in loops if loop.state == "starting"]
     if starting:
-        return None, f"starting: {', '.join(starting)}"
+        return None, f"starting: loop {starting[0].name}{_count_others(starting)}"
     return True, f"{len(loops)} background loops running"
+
+
+def _count_others(loops: list[LoopView]) -> str:
+    return f" (and {len(loops) - 1} more)" if len(loops) > 1 else ""
 
 
 def _list_backups(state: ClusterState, observed: Observation) -> tuple[BackupAgeView, ...] | None:

@@ -255,7 +255,8 @@ def test_model_without_matches_is_unrated() -> None:
     ("loops", "healthy", "fragment"),
     [
         ((make_loop("a", True), make_loop("b", True)), True, "2 background loops"),
-        ((make_loop("a", True), make_loop("b", None)), None, "starting: b"),
+        ((make_loop("a", True), make_loop("b", None)), None, "starting: loop b"),
+        ((make_loop("a", None), make_loop("b", None)), None, "starting: loop a (and 1 more)"),
         (
             (make_loop("a", None), make_loop("b", False, "broke"), make_loop("c", False)),
             False,
