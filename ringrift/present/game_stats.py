@@ -1,14 +1,12 @@
 """Format the statistics of recent self-play games."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from ringrift.present import text
 from ringrift.present.table import format_table
+from ringrift.wire.job import format_victory
 from ringrift.wire.views import ConfigView
 from ringrift.wire.views.configs import GameStatsView
-
-VICTORY_LABELS: Final = {"lps_rounds": "last player standing", "last_survivor": "last survivor"}
 
 LEGEND = (
     "Seat wins count only games from the standard start; their number is in parentheses.\n"
@@ -42,7 +40,7 @@ def list_victories(stats: GameStatsView) -> list[tuple[str, str]]:
     ranked = sorted(stats.victories.items(), key=lambda entry: -entry[1])
     return [
         (
-            VICTORY_LABELS.get(name, name),
+            format_victory(name),
             f"{games / stats.games:.0%}" if 200 * games > stats.games else "<1%",
         )
         for name, games in ranked

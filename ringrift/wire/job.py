@@ -380,7 +380,13 @@ class ShardQuality(
 
 
 VICTORY_TYPES: Final = ("elimination", "territory", "lps_rounds", "last_survivor", "stalemate")
+_VICTORY_LABELS: Final = {"lps_rounds": "last player standing", "last_survivor": "last survivor"}
 GameCount = Annotated[int, msgspec.Meta(ge=0, le=ENDLESS_GAMES)]
+
+
+def format_victory(name: str) -> str:
+    """Return a victory type's name as the rules give it."""
+    return _VICTORY_LABELS.get(name, name)
 
 
 class GameStats(msgspec.Struct, frozen=True, forbid_unknown_fields=True, array_like=True, gc=False):

@@ -197,6 +197,16 @@ def test_saved_match_keeps_its_results_by_seat_and_victory_type(tmp_path):
     assert score.losses_by_victory == {"territory": 35, "elimination": 15}
 
 
+def test_summary_names_victory_types_as_the_rules_do():
+    part = make_part(0, (2,) * 20)
+    endings = tuple(
+        tuple(GameEnding(it.winner, "lps_rounds") for it in row) for row in part.endings
+    )
+    score = compute_score(LONG, [MatchPart(part.result, endings)], [])
+    lines = format_outcome(LONG, build_outcome(LONG, [score], None), "other")
+    assert any("last player standing 40" in line for line in lines)
+
+
 def test_reasons_are_unknown_if_an_earlier_release_saved_a_part(tmp_path):
     save_result(tmp_path, LONG, make_result(LONG, 2))
     save_part(tmp_path, LONG, make_part(20, (2,) * 20))

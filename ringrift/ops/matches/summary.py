@@ -15,6 +15,7 @@ from ringrift.stats.comparison import (
 )
 from ringrift.stats.rating import Difference
 from ringrift.stats.scores import Histogram, build_histogram, confidence_interval
+from ringrift.wire.job import format_victory
 from ringrift.wire.match_details import MatchDetails, MoveTimes
 
 
@@ -202,4 +203,5 @@ def _list_reasons(score: Score) -> list[str]:
 
 
 def _format_counts(counts: Mapping[str, int] | None) -> str:
-    return ", ".join(f"{name} {count:,}" for name, count in (counts or {}).items()) or "none"
+    parts = (f"{format_victory(name)} {count:,}" for name, count in (counts or {}).items())
+    return ", ".join(parts) or "none"

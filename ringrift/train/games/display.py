@@ -28,6 +28,7 @@ from ringrift.train.data.dataset import win_probabilities
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import DecisionRow, GameRecord
 from ringrift.wire.games import CandidateView, CellChange, GameStepView, GameSummaryView, GameView
+from ringrift.wire.job import format_victory
 
 MAX_CANDIDATES = 5
 _HASH_LENGTH = 64
@@ -64,7 +65,6 @@ _PASS_NAMES = {
         (moves.NO_PLACEMENT, moves.NO_MOVEMENT, moves.NO_LINE, moves.NO_TERRITORY), "pass"
     ),
 }
-_ENDING_NAMES = {"lps_rounds": "last player standing", "last_survivor": "last survivor"}
 
 
 def build_game_view(tables: Tables, record: GameRecord, *, name: str, at: float) -> GameView:
@@ -108,7 +108,7 @@ def build_game_view(tables: Tables, record: GameRecord, *, name: str, at: float)
         player=f"model {model[:8]}" if model else ", ".join(record.models) or "random",
         moves=len(steps),
         winner=record.winner,
-        ending=_ENDING_NAMES.get(ending, ending),
+        ending=format_victory(ending),
     )
     return GameView(
         summary=summary,
