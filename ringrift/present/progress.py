@@ -125,6 +125,8 @@ def format_next_step(config: ConfigView) -> str:
     if step.stage == "test":
         if any(test.state == "no_evaluator" for test in config.candidates):
             return "test needs evaluators"
+        if (wait_s := _get_budget_wait_s(config)) is not None:
+            return f"next test within about {text.about(max(wait_s, 60))}"
         return (
             f"verdict within {plural(step.games, 'test game')}" if step.games else "testing a model"
         )
@@ -149,8 +151,6 @@ def describe_next_step(status: StatusView) -> str:
         return text.UNKNOWN
     config = min(configs, key=_rank_next_step)
     step = format_next_step(config)
-    if _waits_for_budget(config):
-        step += " · its test waits for budget"
     return step if len(configs) == 1 else f"{config.name}: {step}"
 
 
@@ -159,11 +159,12 @@ def _rank_next_step(config: ConfigView) -> tuple[float, ...]:
     if step is None:
         return (inf,)
     stage = _STAGE_ORDER.index(step.stage)
-    return _waits_for_budget(config), stage, step.eta_s or inf, step.games or inf
+    return _get_budget_wait_s(config) or 0, stage, step.eta_s or inf, step.games or inf
 
 
-def _waits_for_budget(config: ConfigView) -> bool:
-    return any(test.state == "budget" for test in config.candidates)
+def _get_budget_wait_s(config: ConfigView) -> float | None:
+    waits = (test.max_wait_s for test in config.candidates if test.max_wait_s is not None)
+    return min(waits, default=None)
 
 
 def advise(status: StatusView) -> str:

@@ -3,8 +3,10 @@
 from collections.abc import Set as AbstractSet
 from typing import Final
 
+from msgspec.structs import replace
+
 from ringrift.base.config_names import count_players
-from ringrift.cluster.pipeline.evaluation.budget import may_start_test
+from ringrift.cluster.pipeline.evaluation.budget import find_test_deadline_ms
 from ringrift.cluster.pipeline.evaluation.challenges import is_running, list_queues
 from ringrift.cluster.pipeline.evaluation.matches import Challenge
 from ringrift.cluster.state.models import Model
@@ -28,7 +30,7 @@ class BudgetTracker:
 
     def __init__(self) -> None:
         self._due_at: dict[str, float] = {}
-        self._delayed: dict[str, list[str]] = {}
+        self._deadlines: dict[str, dict[str, float]] = {}
 
     def update(
         self,
@@ -37,21 +39,21 @@ class BudgetTracker:
         unreachable: AbstractSet[str],
         now: float,
         now_ms: int,
-    ) -> frozenset[str]:
-        """Check the most overdue configuration, and return the hashes of all delayed candidates."""
+    ) -> dict[str, float]:
+        """Check the most overdue configuration, and return every delayed candidate's deadline."""
         due = [it for it in state.configs.rows if self._due_at.setdefault(it, now) <= now]
         if due:
             config = min(due, key=lambda name: self._due_at[name])
             self._due_at[config] = now + BUDGET_CHECK_INTERVAL_S
             queues = list_queues(state, config)
             tested = (it for queue in queues for it in queue.challengers[:1])
-            self._delayed[config] = [
-                it.model.sha256
+            self._deadlines[config] = {
+                it.model.sha256: deadline_ms
                 for it in tested
                 if not is_running(state, it)
-                and not may_start_test(state, it, settings, unreachable, now_ms)
-            ]
-        return frozenset(sha256 for hashes in self._delayed.values() for sha256 in hashes)
+                and (deadline_ms := find_test_deadline_ms(state, it, settings, unreachable, now_ms))
+            }
+        return {sha256: ms for each in self._deadlines.values() for sha256, ms in each.items()}
 
 
 def build_candidate_views(
@@ -69,7 +71,11 @@ def build_candidate_views(
                     f"waits for the verdict on generation {models[0].generation}",
                 )
             games_left = _count_games_left(challengers[0]) if model is models[0] else None
-            views.append(_build_view(model, *explanation, games_left))
+            view = _build_view(model, *explanation, games_left)
+            if view.state == "budget":
+                wait_ms = max(0, observed.over_budget[model.sha256] - observed.now_ms)
+                view = replace(view, max_wait_s=wait_ms / 1000)
+            views.append(view)
         views += [_build_view(model, "behind", f"will be skipped: {why}") for model, why in skipped]
     return tuple(sorted(views, key=lambda view: view.generation))
 

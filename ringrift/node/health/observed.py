@@ -55,7 +55,8 @@ class Observation:
         files_at_risk: The needed files that would be lost with each node's disk.
         drained: The nodes that may go.
         shares: The self-play allocation and the effects of the feedback loops.
-        over_budget: The hashes of the candidates that wait for the evaluation budget.
+        over_budget: The candidates that wait for the evaluation budget, by hash, and the Unix time
+            in milliseconds at which each wait ends at the latest.
         game_stats: How each configuration's recent games ended, where that is known.
         gpus: This node's GPUs.
         voters: The voters in the Raft log, which are known before any entry is committed.
@@ -90,7 +91,7 @@ class Observation:
     files_at_risk: Mapping[str, FilesAtRiskView] = field(default_factory=dict[str, FilesAtRiskView])
     drained: frozenset[str] = frozenset()
     shares: Shares = NO_SHARES
-    over_budget: frozenset[str] = frozenset()
+    over_budget: Mapping[str, float] = field(default_factory=dict[str, float])
     game_stats: Mapping[str, GameStatsView] = field(default_factory=dict[str, GameStatsView])
     gpus: tuple[GpuView, ...] = ()
     voters: tuple[str, ...] = ()

@@ -92,6 +92,8 @@ class PromotionTestView(View, frozen=True):
         text: The state as a phrase that follows the model's name.
         games_left: The test games until the test's full length. A clear result ends it sooner.
             None without an opponent, behind another test, or beyond that limit.
+        max_wait_s: The longest time for which the budget can still delay the test, or None if it
+            does not.
     """
 
     sha256: str
@@ -99,6 +101,7 @@ class PromotionTestView(View, frozen=True):
     state: PromotionTestState
     text: str
     games_left: int | None = None
+    max_wait_s: float | None = None
 
 
 class NextStepView(View, frozen=True):

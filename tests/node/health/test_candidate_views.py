@@ -57,11 +57,21 @@ def test_candidate_waits_for_the_budget_only_before_its_test(ledger):
 def test_budget_is_checked_again_after_the_interval(ledger):
     tracker = BudgetTracker()
     settings = PipelineSettings()
-    assert tracker.update(ledger.state, settings, frozenset(), 0, 0) == {sha(11)}
+    assert tracker.update(ledger.state, settings, frozenset(), 0, 0).keys() == {sha(11)}
     win_promotion(ledger, sha(11))
 
-    assert tracker.update(ledger.state, settings, frozenset(), 1, 0) == {sha(11)}
+    assert tracker.update(ledger.state, settings, frozenset(), 1, 0).keys() == {sha(11)}
     assert not tracker.update(ledger.state, settings, frozenset(), BUDGET_CHECK_INTERVAL_S, 0)
+
+
+def test_wait_for_the_budget_ends_at_the_reported_deadline(ledger):
+    def find_deadlines(now_ms):
+        return BudgetTracker().update(ledger.state, PipelineSettings(), frozenset(), 0, now_ms)
+
+    deadline_ms = find_deadlines(0)[sha(11)]
+
+    assert find_deadlines(deadline_ms - 1) == {sha(11): deadline_ms}
+    assert not find_deadlines(deadline_ms)
 
 
 def test_required_panel_needs_three_evaluators(ledger):

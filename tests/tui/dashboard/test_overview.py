@@ -104,6 +104,12 @@ def test_gain_that_an_older_node_does_not_report_is_unknown():
     assert not any("measured" in shown or " own " in shown for shown in read_both(SIZES[1]))
 
 
+def observe_delay(candidate, hours):
+    observed = make_observation()
+    deadline_ms = observed.now_ms + hours * 3_600_000
+    return dataclasses.replace(observed, over_budget={candidate: deadline_ms})
+
+
 def test_next_step_follows_the_pipeline():
     ledger = start_from_builtin("a" * 64)
 
@@ -116,8 +122,8 @@ def test_next_step_follows_the_pipeline():
     assert read_next_step() == "verdict within 320 test games"
     ledger.record(candidate, "a" * 64, 5, 10, 5)
     assert read_next_step() == "verdict within 280 test games"
-    delayed = dataclasses.replace(make_observation(), over_budget=frozenset([candidate]))
-    assert "waits for budget" in describe_next_step(make_status(ledger, delayed))
+    delayed = make_status(ledger, observe_delay(candidate, hours=2))
+    assert format_next_step(delayed.configs[0]) == "next test within about 2 h"
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert "paused" in read_next_step()
 
@@ -128,9 +134,9 @@ def test_next_step_passes_over_a_configuration_whose_test_waits():
     candidate = ledger.publish(2)
     assert describe_next_step(make_status(ledger)).startswith(CONFIG)
 
-    delayed = dataclasses.replace(make_observation(), over_budget=frozenset([candidate]))
+    delayed = make_status(ledger, observe_delay(candidate, hours=2))
 
-    assert describe_next_step(make_status(ledger, delayed)).startswith("square8_4p")
+    assert describe_next_step(delayed).startswith("square8_4p")
 
 
 def test_training_has_a_time_only_while_every_configuration_can_play():

@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Set as AbstractSet
-from itertools import takewhile
 from typing import Final, NamedTuple
 
 from ringrift.cluster.pipeline.evaluation.matches import Challenge
@@ -41,22 +40,29 @@ def compute_max_test_delay_ms(state: ClusterState, unreachable: AbstractSet[str]
     return TEST_DELAY_MS * max(1, configs / slots)
 
 
-def may_start_test(
+def find_test_deadline_ms(
     state: ClusterState,
     challenge: Challenge,
     settings: PipelineSettings,
     unreachable: AbstractSet[str],
     now_ms: int,
-) -> bool:
-    """Return whether tests are within their share, or the title has had none for too long."""
+) -> float | None:
+    """Return the time until which the budget can delay a test, or None if it may start now.
+
+    It may start if tests are within their share, or the title has had none for too long.
+    """
     config = challenge.model.config
     spent = measure_core_time(state, config)
     if spent.evaluation_s <= settings.evaluation_share * spent.total_s:
-        return True
-    finished = state.work.finished("evaluation", config)
+        return None
     delay_ms = compute_max_test_delay_ms(state, unreachable)
-    recent = takewhile(lambda item: now_ms - (item.ended_at_ms or 0) < delay_ms, finished)
-    return not any(_has_tested(state, item, challenge.title) for item in recent)
+    for item in state.work.finished("evaluation", config):
+        deadline_ms = (item.ended_at_ms or 0) + delay_ms
+        if deadline_ms <= now_ms:
+            break
+        if _has_tested(state, item, challenge.title):
+            return deadline_ms
+    return None
 
 
 def _has_tested(state: ClusterState, item: Item, title: TitleName) -> bool:

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec import UNSET
 
-from ringrift.cluster.pipeline.evaluation.budget import may_start_test
+from ringrift.cluster.pipeline.evaluation.budget import find_test_deadline_ms
 from ringrift.cluster.pipeline.evaluation.challenges import (
     find_challenge,
     has_conflicting_games,
@@ -178,7 +178,7 @@ class Candidates:
         has_started = is_running(self._state, challenge) or self._is_queued(challenge)
         pipeline = self._evaluators.settings.pipeline
         unreachable = self._evaluators.unreachable
-        if not has_started and not may_start_test(
+        if not has_started and find_test_deadline_ms(
             self._state, challenge, pipeline, unreachable, self._now_ms
         ):
             return []

@@ -4,7 +4,7 @@ import random
 
 from msgspec.structs import replace
 
-from ringrift.cluster.pipeline.evaluation.budget import may_start_test
+from ringrift.cluster.pipeline.evaluation.budget import find_test_deadline_ms
 from ringrift.cluster.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
 from ringrift.cluster.pipeline.evaluation.challenges import find_challenge
 from ringrift.cluster.pipeline.evaluation.evaluators import Evaluators
@@ -41,7 +41,8 @@ def list_remaining_opponents(state: ClusterState, model: str) -> tuple[str, ...]
 
 def is_within_budget(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
     """Return whether a candidate's test may start, if no time has passed since the last."""
-    return may_start_test(state, find_challenge(state, model), settings, frozenset(), 0)
+    challenge = find_challenge(state, model)
+    return find_test_deadline_ms(state, challenge, settings, frozenset(), 0) is None
 
 
 def _list_evaluators(
