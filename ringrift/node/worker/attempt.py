@@ -340,14 +340,20 @@ class Attempt:
         shards = self.handler.list_input_shards(payload)
         lost = tuple(shard for shard in shards if isinstance(failures.get(shard), BlobLostError))
         await self._forget_shards(lost)
-        return self.handler.drop_inputs(payload, failures)
+        payload = self.handler.drop_inputs(payload, failures)
+        remaining = self._list_shards(payload)
+        return self.handler.keep_shards(payload, remaining) if remaining else payload
+
+    def _list_shards(self, payload: Payload) -> list[ShardFacts]:
+        """Return the input shards that are still in the index."""
+        rows = self._context.replica.state.shards.rows
+        return [rows[it].facts for it in self.handler.list_input_shards(payload) if it in rows]
 
     async def _fit_window(self) -> Payload:
         """Return the payload with the shards that fit on this node, and make room for them."""
         payload = self.item.payload
         state = self._context.replica.state
-        planned = self.handler.list_input_shards(payload)
-        shards = [state.shards.rows[it].facts for it in planned if it in state.shards.rows]
+        shards = self._list_shards(payload)
         if not shards:
             return payload
         training = list_training_configs(state, self._workspace.node_id)
@@ -359,7 +365,7 @@ class Attempt:
             f"using the newest {len(plan.shards)} of {len(shards)} shards: the others are not "
             f"cached yet, or exceed the {format_size(plan.max_bytes)} that this node can spare"
         )
-        return self.handler.keep_shards(payload, tuple(it.sha256 for it in plan.shards))
+        return self.handler.keep_shards(payload, plan.shards)
 
     def _reserve_window(self, shards: list[ShardFacts], training: set[str]) -> WindowPlan:
         workspace = self._workspace

@@ -474,6 +474,22 @@ async def test_training_runs_without_unavailable_optimizer_state(tmp_path: Path)
         assert peer.requested == [WEIGHTS]
 
 
+async def test_training_does_not_repeat_its_remaining_samples_for_a_missing_shard(tmp_path):
+    async with open_node(tmp_path) as node:
+        games = put_blob(BlobStore(tmp_path / "blobs"), random_content(1, 1_000))
+        present, missing = replace(shard(1), sha256=games), shard(2)
+        for facts in (missing, present):
+            await node.propose(RegisterShard(item=1, claim=1, shard=facts))
+        work = replace(training((missing.sha256, games)), new_rows=2 * present.full_rows)
+        item = await node.add(work, max_attempts=1)
+        peer = FakePeer(BlobStore(tmp_path / "blobs"), "fetch failed")
+        peer.gate.set()
+        async with node.run_worker(node.worker("good", 0.0, fetch=peer.fetch)):
+            await sleep_until(lambda: node.item(item).state == "completed")
+        [model] = node.state.models.rows.values()
+        assert model.training.rows_drawn == model.training.reuse * present.full_rows
+
+
 async def test_losing_claim_cancels_download(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         await node.set_selfplay_model(WEIGHTS)

@@ -146,7 +146,7 @@ class WorkHandler[WorkT: Payload, JobT: JobSpec, ResultT](ABC):
         """Return the optional inputs to remove from the shard index if they are lost."""
         return ()
 
-    def keep_shards(self, work: WorkT, shards: tuple[str, ...], /) -> WorkT:
+    def keep_shards(self, work: WorkT, shards: Sequence[ShardFacts], /) -> WorkT:
         """Return the work with only these of its input shards."""
         return work
 

@@ -7,6 +7,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from ringrift.cluster.state.shards import ShardFacts
 from ringrift.cluster.state.work import TrainingOutcome, TrainingWork
 from ringrift.engine.board_sizes import is_large_board
 from ringrift.engine.config import Config
@@ -63,8 +64,10 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         parent_state = None if work.parent_state in failures else work.parent_state
         return replace(work, shards=shards, parent_state=parent_state)
 
-    def keep_shards(self, work: TrainingWork, shards: tuple[str, ...]) -> TrainingWork:
-        return replace(work, shards=shards)
+    def keep_shards(self, work: TrainingWork, shards: Sequence[ShardFacts]) -> TrainingWork:
+        # Otherwise the job would make up for the other shards by overfitting these.
+        new_rows = min(work.new_rows, sum(shard.full_rows for shard in shards))
+        return replace(work, shards=tuple(shard.sha256 for shard in shards), new_rows=new_rows)
 
     def build_job(self, work: TrainingWork, context: BuildContext) -> TrainingJob:
         checkpoint = None
