@@ -163,6 +163,7 @@ class Selection:
         ),
     ] = None
     model: GamesModel = None
+    lost: Annotated[bool, flag("Games whose files no member holds.")] = False
     config: GamesConfig = None
 
 
@@ -205,12 +206,13 @@ def _submit_drop(
     run = selection.run
     model = selection.model
     config = None if selection.config is None else parse_config_name(selection.config)
-    if not (selection.node or run or selection.source or model):
-        raise UserError("Select games with --node, --run, --import or --model")
+    if not (selection.node or run or selection.source or model or selection.lost):
+        raise UserError("Select games with --node, --run, --import, --model or --lost")
     request = DropGames(
         node=selection.node,
         run=None if run is None else parse_hash_prefix(run, "run ID"),
         model=None if model is None else resolve_hash_prefix(target, model, config),
+        lost=selection.lost,
         config=config,
         undo=undo,
         dry_run=dry_run,

@@ -378,7 +378,7 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
     lookahead_version: Literal[2] | msgspec.UnsetType = msgspec.UNSET
 
 
-class DropGames(_Action, frozen=True, tag="drop_games"):
+class DropGames(_Action, frozen=True, tag="drop_games", omit_defaults=True):
     """Exclude the games that match every given filter from training.
 
     Attributes:
@@ -386,6 +386,7 @@ class DropGames(_Action, frozen=True, tag="drop_games"):
         run: Their self-play run.
         source: The source that they were imported from.
         model: The model that played them.
+        lost: Select the games whose files no member holds.
         config: Their game configuration. At least one other filter is required.
         undo: Return dropped games to training instead.
         dry_run: Only count the matching games.
@@ -395,6 +396,7 @@ class DropGames(_Action, frozen=True, tag="drop_games"):
     run: HashPrefix | None = None
     source: Source | None = None
     model: HashPrefix | None = None
+    lost: bool = False
     config: ConfigName | None = None
     undo: bool = False
     dry_run: bool = False

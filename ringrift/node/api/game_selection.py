@@ -15,8 +15,8 @@ MAX_SUGGESTIONS = 10
 
 def select_shards(state: ClusterState, request: DropGames) -> list[Shard]:
     """Return the shards that match every filter. Raises `RequestError` if there are none."""
-    if not (request.node or request.run or request.source or request.model):
-        raise RequestError(400, "Select games with --node, --run, --import or --model")
+    if not (request.node or request.run or request.source or request.model or request.lost):
+        raise RequestError(400, "Select games with --node, --run, --import, --model or --lost")
     configs = [resolve_config(state, request.config).name] if request.config else state.configs.rows
     listing = state.shards.dropped if request.undo else state.shards.newest_first
     shards = [shard for config in configs for shard in listing(config)]
@@ -48,6 +48,11 @@ def select_shards(state: ClusterState, request: DropGames) -> list[Shard]:
         narrow("imports", lambda shard: shard.imported_from or "", lambda text: text == source)
     if model := request.model:
         narrow("models", lambda shard: shard.facts.source, lambda hash_: hash_.startswith(model))
+    if request.lost:
+        # A member that is only unreachable may return with its files.
+        shards = [it for it in shards if not state.has_reachable_holder(it.holders, frozenset())]
+        if not shards:
+            raise RequestError(404, f"No {noun} match {describe_selection(request)}")
     return shards
 
 
@@ -58,6 +63,7 @@ def describe_selection(request: DropGames) -> str:
         "run": request.run,
         "import": request.source,
         "model": request.model,
+        "files": "lost" if request.lost else None,
         "configuration": request.config,
     }
     return ", ".join(f"{name} {value}" for name, value in filters.items() if value)

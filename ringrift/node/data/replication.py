@@ -288,6 +288,13 @@ class Replication:
         return f"{total} files have at least {factor} replicas"
 
 
+def count_lost_files(scan: ReplicaScan) -> int:
+    """Count the lost files that matter. An operator has accepted the loss of dropped games."""
+    shards = scan.state.shards.rows
+    essential = select_essential_files(scan.state, scan.lost)
+    return sum(it.sha256 not in shards or not shards[it.sha256].dropped for it in essential)
+
+
 def _summarize_replicas(scan: ReplicaScan, departures: DepartureScan) -> ReplicasView:
     return ReplicasView(
         files=scan.files.total(),
@@ -295,7 +302,7 @@ def _summarize_replicas(scan: ReplicaScan, departures: DepartureScan) -> Replica
         fewest=scan.fewest_replicas,
         under_replicated=scan.under_replicated.total(),
         unavailable=scan.unavailable.total(),
-        lost=len(select_essential_files(scan.state, scan.lost)),
+        lost=count_lost_files(scan),
         not_backed_up=departures.not_backed_up,
     )
 

@@ -491,6 +491,7 @@ FILES_LOST = ProblemKind(
     fix=(
         FixStep("Copy `blobs/` from a former member's disk into a node's data directory"),
         FixStep("Or set backup.to on a node, which then recovers the files from that backup"),
+        FixStep("If there is no copy, run `ringrift games drop --lost`"),
     ),
     report_after_s=TRANSIENT_S,
     check="replicas",

@@ -1,5 +1,6 @@
 """Dropping games from training, and undoing that."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -61,6 +62,22 @@ def test_empty_unknown_or_ambiguous_selection_drops_nothing(ledger, action, stat
         perform(ledger, action)
     assert caught.value.status == status
     assert training_shards(ledger) == [1, 2, 3]
+
+
+def test_lost_games_are_those_that_no_member_holds(ledger):
+    add_games(ledger)
+    with pytest.raises(RequestError) as caught:
+        perform(ledger, DropGames(lost=True))
+    assert caught.value.status == 404
+    ledger.do(c.ReportFiles(node="n", has=(), lacks=(sha(2),)))
+
+    perform(ledger, DropGames(lost=True))
+
+    assert [it.facts.sha256 for it in ledger.state.shards.dropped(CONFIG)] == [sha(2)]
+
+
+def test_request_omits_the_filter_that_the_last_release_rejects():
+    assert "lost" not in msgspec.to_builtins(DropGames(node="n"))
 
 
 def test_training_on_dropped_games_is_cancelled_without_delaying_the_next_job(ledger):
