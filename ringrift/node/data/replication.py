@@ -289,7 +289,7 @@ class Replication:
 
 
 def count_lost_files(scan: ReplicaScan) -> int:
-    """Count the lost files that matter. An operator has accepted the loss of dropped games."""
+    """Count the essential files that have no replica, excluding dropped shards."""
     shards = scan.state.shards.rows
     essential = select_essential_files(scan.state, scan.lost)
     return sum(it.sha256 not in shards or not shards[it.sha256].dropped for it in essential)

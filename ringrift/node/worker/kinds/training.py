@@ -65,7 +65,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         return replace(work, shards=shards, parent_state=parent_state)
 
     def keep_shards(self, work: TrainingWork, shards: Sequence[ShardFacts]) -> TrainingWork:
-        # Otherwise the job would make up for the other shards by overfitting these.
+        # The original sample budget would overfit the remaining shards.
         new_rows = min(work.new_rows, sum(shard.full_rows for shard in shards))
         return replace(work, shards=tuple(shard.sha256 for shard in shards), new_rows=new_rows)
 
