@@ -272,7 +272,8 @@ def plan_training_job(
     window, samples, (_, covered, stalled) = _select_window(
         state, row.name, settings, unreachable, seed
     )
-    if not any(shard.facts.full_rows for shard in window):
+    available = sum(shard.facts.full_rows for shard in window)
+    if not available:
         return []
     recent = count_recent_selfplay_samples(state, row.name, stalled)
     if stalled and only_if_due and track == MAIN_TRACK:
@@ -298,7 +299,7 @@ def plan_training_job(
         shards=tuple(shard.facts.sha256 for shard in window),
         parent=None if parent is None else parent.sha256,
         parent_state=None if parent is None or reset_optimizer else parent.provenance.state,
-        new_rows=min(samples, new_samples),
+        new_rows=min(samples, new_samples, available),
         games_seen=covered.games,
         rows_seen=covered.rows,
         learning_rate=settings.learning_rate,

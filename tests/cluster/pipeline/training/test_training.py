@@ -119,6 +119,7 @@ def test_job_uses_only_files_on_reachable_nodes() -> None:
     assert isinstance(job, c.AddWork) and isinstance(job.payload, TrainingWork)
     assert (job.payload.parent, job.payload.parent_state) == (older, None)
     assert job.payload.shards == (sha(2), sha(5))
+    assert job.payload.new_rows == 2 * shard(2).full_rows  # The other samples cannot be drawn.
     assert controller.schedule_training(ledger.state, PIPELINE, unreachable | {"m"}) == []
 
 
