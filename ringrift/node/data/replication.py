@@ -288,7 +288,7 @@ class Replication:
         return f"{total} files have at least {factor} replicas"
 
 
-def count_lost_files(scan: ReplicaScan) -> int:
+def _count_lost_files(scan: ReplicaScan) -> int:
     """Count the essential files that have no replica, excluding dropped shards."""
     shards = scan.state.shards.rows
     essential = select_essential_files(scan.state, scan.lost)
@@ -302,7 +302,7 @@ def _summarize_replicas(scan: ReplicaScan, departures: DepartureScan) -> Replica
         fewest=scan.fewest_replicas,
         under_replicated=scan.under_replicated.total(),
         unavailable=scan.unavailable.total(),
-        lost=count_lost_files(scan),
+        lost=_count_lost_files(scan),
         not_backed_up=departures.not_backed_up,
     )
 

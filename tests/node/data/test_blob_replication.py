@@ -21,7 +21,7 @@ from ringrift.node.data.placement import (
     StoredFile,
     select_for_deletion,
 )
-from ringrift.node.data.replication import Replication, Retention, count_lost_files
+from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.worker.workspace import publish_locally
 from tests.support.blocking import run_inline
@@ -133,15 +133,6 @@ def test_scan_reports_unavailable_and_lost_files() -> None:
     fleet.ledger.do(c.RevokeMember(member="a", by="n"))
     scan = fleet.scan("n", unreachable)  # A revoked node cannot return.
     assert ([file.sha256 for file in scan.lost], scan.unavailable) == ([sha(1)], {})
-
-
-def test_dropped_games_no_longer_count_as_lost() -> None:
-    fleet = Fleet(["a"])
-    fleet.add_shard("a", 1)
-    fleet.ledger.do(c.RevokeMember(member="a", by="n"))
-    assert count_lost_files(fleet.scan("n")) == 1
-    fleet.ledger.do(c.DropGames(config=CONFIG, selection="files lost", shards=(sha(1),), by="n"))
-    assert count_lost_files(fleet.scan("n")) == 0
 
 
 @pytest.mark.extended

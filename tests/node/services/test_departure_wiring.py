@@ -1,4 +1,4 @@
-"""Drains and stops require the right replica confirmation from the node's services."""
+"""The replication and backstop services confirm drains and stops, and count lost files."""
 
 from unittest.mock import AsyncMock, Mock
 
@@ -6,6 +6,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from ringrift.cluster.state import commands as c
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.keeper import KEEP_TOPIC
 from ringrift.node.data.stranded import read_report
@@ -15,7 +16,7 @@ from ringrift.node.services.replication import ReplicationService
 from ringrift.node.services.transfers import PeerTransfers
 from ringrift.settings.directory import NodePaths
 from tests.support.blocking import run_inline
-from tests.support.cluster.state.cluster import sha
+from tests.support.cluster.state.cluster import CONFIG, sha
 from tests.support.node.context import fake_context
 from tests.support.node.data.replication import Fleet
 
@@ -105,3 +106,15 @@ async def test_idle_worker_exits_only_once_a_keeper_has_its_files(node, autojump
     unreachable.clear()
     await trio.sleep(60)
     assert node.exit.request.called
+
+
+@pytest.mark.parametrize(("dropped", "lost"), [((sha(2),), 1), ((sha(2), sha(3)), 0)])
+async def test_status_omits_lost_games_that_were_dropped(node, autojump_clock, dropped, lost):
+    node.fleet.add_shard("a", 2)
+    node.fleet.add_shard("a", 3)
+    node.fleet.ledger.do(c.RevokeMember(member="a", by="n"))
+    node.fleet.ledger.do(c.DropGames(config=CONFIG, selection="lost", shards=dropped, by="n"))
+    service = ReplicationService(node, Mock(), Mock(list_offsite_files=set))
+    with trio.move_on_after(60):
+        await service.scanner.run(Mock())
+    assert service.scanner.replicas.lost == lost
