@@ -16,6 +16,7 @@ from ringrift.cluster.state.commands import (
     CancelWork,
     ClaimWork,
     RegisterShard,
+    RetireShards,
     SetNodeMode,
 )
 from ringrift.cluster.state.work import EvaluationWork
@@ -488,6 +489,23 @@ async def test_training_does_not_repeat_its_remaining_samples_for_a_missing_shar
             await sleep_until(lambda: node.item(item).state == "completed")
         [model] = node.state.models.rows.values()
         assert model.training.rows_drawn == model.training.reuse * present.full_rows
+
+
+async def test_training_uses_a_stored_shard_that_was_retired_after_it_was_planned(tmp_path):
+    async with open_node(tmp_path) as node:
+        games = put_blob(BlobStore(tmp_path / "blobs"), random_content(1, 1_000))
+        for facts in (shard(2), replace(shard(1), sha256=games)):
+            await node.propose(RegisterShard(item=1, claim=1, shard=facts))
+        work = training((sha(2), games))
+        item = await node.add(work, max_attempts=1)
+        await node.propose(RetireShards(config=shard(1).config, shards=work.shards))
+        assert not node.state.shards.rows
+        peer = FakePeer(BlobStore(tmp_path / "blobs"), "fetch failed")
+        peer.gate.set()
+        async with node.run_worker(node.worker("good", 0.0, fetch=peer.fetch)):
+            await sleep_until(lambda: node.item(item).state in ("completed", "failed"))
+        [model] = node.state.models.rows.values()
+        assert model.training.rows_drawn == model.training.reuse * work.new_rows
 
 
 async def test_losing_claim_cancels_download(tmp_path: Path) -> None:
