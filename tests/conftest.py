@@ -15,6 +15,7 @@ import signal
 import tempfile
 import time
 from collections.abc import Generator, Iterator
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 
@@ -197,10 +198,12 @@ def newest_format(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def bounds(monkeypatch: pytest.MonkeyPatch) -> ConstantPatcher:
-    return ConstantPatcher(monkeypatch)
+def bounds(monkeypatch: pytest.MonkeyPatch) -> Iterator[ConstantPatcher]:
+    with closing(ConstantPatcher(monkeypatch)) as patcher:
+        yield patcher
 
 
 @pytest.fixture
-def instead(monkeypatch: pytest.MonkeyPatch) -> ObjectPatcher:
-    return ObjectPatcher(monkeypatch)
+def instead(monkeypatch: pytest.MonkeyPatch) -> Iterator[ObjectPatcher]:
+    with closing(ObjectPatcher(monkeypatch)) as patcher:
+        yield patcher
