@@ -120,7 +120,7 @@ def choose_moves(config: str, anchor: str, count: int = 24) -> list[int]:
             continue
         step += 1
         if step % 3 == 0:
-            positions.append(Position(state.copy(), legal.copy(), seed_rng(0)))
+            positions.append(Position(state.copy(), legal.copy(), seed_rng(0), slot=len(positions)))
         referee.play(state, int(sorted(legal)[step * 7919 % len(legal)]))
     return baseline(anchor, tables).choose(positions)
 

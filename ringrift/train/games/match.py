@@ -7,7 +7,7 @@ either the candidate or its opponent can be the lone player.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice, product
+from itertools import product
 from typing import NamedTuple
 
 from ringrift.engine.kernels import position_hash
@@ -76,6 +76,7 @@ class Match:
 @dataclass(slots=True)
 class _Game:
     position: int  # in the list of games to play
+    slot: int
     seat: int  # the lone player's seat
     state: Row
     legal: Moves
@@ -188,16 +189,16 @@ def play_games(
     """Play (opening, seat) pairs in order. Return the results before the first unfinished game."""
     referee = Referee(tables)
 
-    def start_game(position: int) -> _Game:
+    def start_game(slot: int, position: int) -> _Game:
         opening, seat = games[position]
         state = starts[opening].start.copy()
         legal, forced = referee.apply_forced_moves(state)
         rng = seed_rng(derive_seed(seed, "game", opening, seat))
         savings = tuple(Savings() for _ in range(tables.players))
-        return _Game(position, seat, state, legal, rng, savings, forced)
+        return _Game(position, slot, seat, state, legal, rng, savings, forced)
 
-    waiting = map(start_game, range(len(games)))
-    running = list(islice(waiting, concurrent_games))
+    waiting = iter(range(len(games)))
+    running = list(map(start_game, range(concurrent_games), waiting, strict=False))
     results: dict[int, GameResult] = {}
     decisions = 0
     while running and not stopping():
@@ -211,8 +212,9 @@ def play_games(
                 opening = games[game.position][0]
                 start = starts[opening].start
                 on_game(FinishedGame(opening, game.seat, start, game.moves, game.state))
+        free_slots = [game.slot for game in running if len(game.legal) == 0]
         running = [game for game in running if len(game.legal) > 0]
-        running += islice(waiting, concurrent_games - len(running))
+        running += map(start_game, free_slots, waiting, strict=False)
         progress(len(results), decisions)
     return [results[position] for position in range(running[0].position if running else len(games))]
 
@@ -235,7 +237,11 @@ def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Play
     for player, due in ((lone, own), (others, rest)):
         positions = [
             Position(
-                it.state, referee.legal_moves(it.state), it.rng, it.savings[int(it.state[SEAT])]
+                it.state,
+                referee.legal_moves(it.state),
+                it.rng,
+                it.savings[int(it.state[SEAT])],
+                it.slot,
             )
             for it in due
         ]

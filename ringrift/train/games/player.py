@@ -1,8 +1,10 @@
 """Players for evaluation matches: search, raw policy, baselines and rating anchors."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from itertools import batched
+from typing import NamedTuple, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -39,12 +41,17 @@ class Savings:
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A game's state, legal moves and RNG at a decision, and the mover's savings."""
+    """A game's state, legal moves and RNG at a decision, and the mover's savings.
+
+    A game keeps its `slot`, so that a search can reuse the evaluations of the previous move. Games
+    with different slots are searched in one batch. The slot does not affect the move.
+    """
 
     state: Row
     legal: Moves
     rng: Rng
     savings: Savings = field(default_factory=Savings)
+    slot: int = 0
 
 
 class Player(Protocol):
@@ -72,13 +79,28 @@ class NetworkPlayer(Player, Protocol):
     def evaluations(self) -> int: ...
 
 
-def _choose_in_batches(
-    positions: Sequence[Position],
-    batch_size: int,
-    choose: Callable[[Sequence[Position]], list[int]],
-) -> list[int]:
-    starts = range(0, len(positions), batch_size)
-    return [move for at in starts for move in choose(positions[at : at + batch_size])]
+class _SearchRequest(NamedTuple):
+    slot: int
+    state: Row
+    budget: Budget
+
+
+def _run_searches(search: Search, requests: Sequence[_SearchRequest]) -> list[tuple[Decision, int]]:
+    """Return each request's decision, and the simulations that it ran."""
+    queues = defaultdict[int, list[int]](list)
+    for index, request in enumerate(requests):
+        queues[request.slot % search.slots].append(index)
+    results: dict[int, tuple[Decision, int]] = {}
+    for turn in range(max(map(len, queues.values()), default=0)):
+        batch = {slot: queue[turn] for slot, queue in queues.items() if turn < len(queue)}
+        for slot, index in batch.items():
+            search.begin(slot, requests[index].state, requests[index].budget, None)
+        search.finish()
+        for slot, index in batch.items():
+            before = search.simulations
+            decision = search.result(slot)
+            results[index] = decision, search.simulations - before
+    return [results[index] for index in range(len(requests))]
 
 
 class SearchPlayer:
@@ -95,15 +117,8 @@ class SearchPlayer:
         return self._search.evaluations
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        return _choose_in_batches(positions, self._search.slots, self._choose_batch)
-
-    def _choose_batch(self, positions: Sequence[Position]) -> list[int]:
-        for slot, position in enumerate(positions):
-            self._search.begin(slot, position.state, self._budget, None)
-        while len(self._search.step()) < len(positions):
-            pass
-        decisions = [self._search.result(slot) for slot in range(len(positions))]
-        return [int(d.moves[d.winner]) for d in decisions]
+        requests = [_SearchRequest(it.slot, it.state, self._budget) for it in positions]
+        return [int(it.moves[it.winner]) for it, _ in _run_searches(self._search, requests)]
 
 
 class ServedPlayer:
@@ -129,31 +144,22 @@ class ServedPlayer:
     def choose(self, positions: Sequence[Position]) -> list[int]:
         for position in positions:
             position.savings.simulations += self._allowance
-        requests = [(it.state, min(it.savings.simulations, self._max_budget)) for it in positions]
+        requests = [self._request(it.slot, it.state, it.savings.simulations) for it in positions]
+        results = _run_searches(self._search, requests)
         moves: list[int] = []
-        for position, (decision, spent) in zip(positions, self._run(requests), strict=True):
+        for position, (decision, spent) in zip(positions, results, strict=True):
             position.savings.simulations -= spent
             moves.append(int(decision.moves[decision.winner]))
         return moves
 
     def estimate(self, states: Sequence[Row]) -> list[NDArray[np.float64]]:
         """Search positions that have at least two choices, and return each seat's utility."""
-        requests = [(state, self._max_budget) for state in states]
-        return [decision.root_value for decision, _ in self._run(requests)]
+        requests = [self._request(slot, it, self._max_budget) for slot, it in enumerate(states)]
+        return [decision.root_value for decision, _ in _run_searches(self._search, requests)]
 
-    def _run(self, requests: Sequence[tuple[Row, int]]) -> Iterator[tuple[Decision, int]]:
-        """Search each (state, budget), and yield its decision and the simulations that it ran."""
-        search = self._search
-        for start in range(0, len(requests), search.slots):
-            batch = requests[start : start + search.slots]
-            for slot, (state, budget) in enumerate(batch):
-                search.begin(slot, state, Budget(budget, budget, "best-first"), None)
-            while len(search.step()) < len(batch):
-                pass
-            for slot in range(len(batch)):
-                before = search.simulations
-                decision = search.result(slot)
-                yield decision, search.simulations - before
+    def _request(self, slot: int, state: Row, simulations: int) -> _SearchRequest:
+        budget = min(simulations, self._max_budget)
+        return _SearchRequest(slot, state, Budget(budget, budget, "best-first"))
 
 
 class PolicyPlayer:
@@ -170,7 +176,8 @@ class PolicyPlayer:
         self.evaluations = 0
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        return _choose_in_batches(positions, len(self._planes), self._choose_batch)
+        batches = batched(positions, len(self._planes), strict=False)
+        return [move for batch in batches for move in self._choose_batch(batch)]
 
     def _choose_batch(self, positions: Sequence[Position]) -> list[int]:
         planes = self._planes[: len(positions)]

@@ -23,7 +23,9 @@ from tests.support.train.search import HashEvaluator, random_game_decisions
 def positions(config: str, seed: int):
     tables, states = random_game_decisions(config, seed)
     referee = Referee(tables)
-    return tables, [Position(s, referee.legal_moves(s), seed_rng(i)) for i, s in enumerate(states)]
+    return tables, [
+        Position(s, referee.legal_moves(s), seed_rng(i), slot=i) for i, s in enumerate(states)
+    ]
 
 
 @pytest.mark.extended

@@ -111,3 +111,25 @@ def test_matches_use_8_bits_except_for_what_an_earlier_release_replays(changes, 
     job = EvaluationJob(CONFIG.name, "1" * 32, MODEL, "random-1", simulations=2, **changes)
     run_job(job, JobContext(lambda: 0.0, lambda line: None, lambda: False))
     assert precisions == expected
+
+
+def test_batched_games_reuse_as_many_evaluations_as_single_games():
+    def play(concurrent_games):
+        player = create_player()
+        options = {"stopping": lambda: False, "progress": lambda *_: None}
+        match = play_match(
+            tables_for(CONFIG),
+            player,
+            create_player(),
+            seed=1,
+            openings=4,
+            concurrent_games=concurrent_games,
+            **options,
+        )
+        return match.finals, player.evaluations
+
+    single_finals, single_evaluations = play(1)
+    finals, evaluations = play(4)
+
+    assert finals == single_finals
+    assert evaluations == pytest.approx(single_evaluations, rel=0.02)
