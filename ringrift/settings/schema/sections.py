@@ -432,7 +432,7 @@ class PipelineSettings(Section, frozen=True):
         Meta(
             description="simulations per move in matches, and their average in promotion tests; "
             "square19 and hexagonal use a quarter of this, but not fewer than 8 (or the setting, "
-            "if lower)"
+            "if lower); after deep_search_samples, tests use twice as many"
         ),
     ] = 32
     rating_precision: Annotated[

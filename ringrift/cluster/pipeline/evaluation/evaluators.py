@@ -14,7 +14,7 @@ from ringrift.cluster.pipeline.cluster.costs import size_match
 from ringrift.cluster.pipeline.evaluation.challenges import find_challenge
 from ringrift.cluster.pipeline.evaluation.matches import (
     build_evaluation_item,
-    choose_match_simulations,
+    choose_challenge_simulations,
 )
 from ringrift.cluster.state.capacity import find_missing_capability
 from ringrift.cluster.state.members import Member
@@ -79,8 +79,9 @@ class Evaluators:
         """
         state = self.state
         pipeline = self.settings.pipeline
-        opponent = find_challenge(state, model).holder or HEURISTIC
-        simulations = choose_match_simulations(state, model.config, pipeline)
+        challenge = find_challenge(state, model)
+        opponent = challenge.holder or HEURISTIC
+        simulations = choose_challenge_simulations(state, challenge, pipeline)
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)
         item = build_evaluation_item(model.config, work, pipeline, pipeline.timeout_factor)
 

@@ -10,6 +10,7 @@ from msgspec import UNSET
 
 from ringrift.base.config_names import count_players
 from ringrift.cluster.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.cluster.pipeline.cluster.scaling import is_mature
 from ringrift.cluster.pipeline.cluster.tracks import (
     architecture_name,
     architectures_differ,
@@ -34,6 +35,11 @@ from ringrift.wire.presets import estimate_serving_cost
 LARGE_BOARD_DIVISOR = 4
 MIN_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice."""
+MATURE_TEST_FACTOR = 2
+"""Much of what a model learns from deep self-play shows only in a deeper search.
+
+Rating matches keep their simulations, because half as many games would not show a trend.
+"""
 
 
 class Challenge(NamedTuple):
@@ -61,6 +67,20 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
     return min(simulations, max(MIN_SIMULATIONS, simulations // LARGE_BOARD_DIVISOR))
 
 
+def choose_test_factor(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the simulations of a title's test, relative to those of other matches."""
+    return MATURE_TEST_FACTOR if is_mature(state, config, settings) else 1
+
+
+def choose_challenge_simulations(
+    state: ClusterState, challenge: Challenge, settings: PipelineSettings
+) -> int:
+    """Return a challenge's simulations per move, before any adjustment for equal time."""
+    config = challenge.model.config
+    factor = 1 if challenge.holder is None else choose_test_factor(state, config, settings)
+    return min(MAX_SIMULATIONS, factor * choose_match_simulations(state, config, settings))
+
+
 def needs_equal_time(state: ClusterState, challenge: Challenge) -> bool:
     """Return whether a test decides the CPU title between two architectures."""
     holder = state.models.rows.get(challenge.holder or "")
@@ -83,7 +103,7 @@ def choose_test_simulations(
     state: ClusterState, challenge: Challenge, settings: PipelineSettings
 ) -> int | EqualTime:
     """Return a test's simulations per move, of which a slower model gets fewer at equal time."""
-    simulations = choose_match_simulations(state, challenge.model.config, settings)
+    simulations = choose_challenge_simulations(state, challenge, settings)
     if not needs_equal_time(state, challenge):
         return simulations
     costs = [

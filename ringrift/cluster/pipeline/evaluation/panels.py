@@ -168,10 +168,15 @@ class PanelSource:
             minimum_openings=promotion.minimum_openings,
             distinct_share=promotion.distinct_share,
         )
-        timed = matches.choose_test_simulations(state, self._challenge, pipeline)
-        if not isinstance(timed, EqualTime):
+        budget = matches.choose_test_simulations(state, self._challenge, pipeline)
+        if budget == simulations:
             return [c.OpenPanel(terms=terms)]
-        terms = replace(terms, simulations=timed.candidate, champion_simulations=timed.opponent)
+        if isinstance(budget, EqualTime):
+            terms = replace(
+                terms, simulations=budget.candidate, champion_simulations=budget.opponent
+            )
+        else:
+            terms = replace(terms, simulations=budget)
         return [c.OpenPanel(terms=terms, baseline_simulations=simulations)]
 
     def _draw_seed(self) -> str:

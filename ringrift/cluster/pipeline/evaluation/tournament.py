@@ -19,6 +19,7 @@ from ringrift.cluster.pipeline.evaluation.budget import can_afford_rating_match
 from ringrift.cluster.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
+    choose_test_factor,
 )
 from ringrift.cluster.pipeline.evaluation.opponents import (
     choose_anchor,
@@ -128,7 +129,7 @@ def _plan_match(
     best = max(pairings, default=None)
     if best is None:
         return None
-    opening_s = _estimate_seconds_per_opening(frozen)
+    opening_s = _estimate_seconds_per_opening(frozen, choose_test_factor(state, config, settings))
     openings = max(MIN_OPENINGS, min(MIN_MATCH_OPENINGS, int(TARGET_DURATION_S / opening_s)))
     if not can_afford_rating_match(state, config, openings * opening_s, settings):
         return None
@@ -159,11 +160,15 @@ def build_rating_match(
     return build_evaluation_item(model.config, work, settings, factor)
 
 
-def _estimate_seconds_per_opening(models: Sequence[Model]) -> float:
-    """Return the mean duration of an opening in the models' slowest match."""
-    outcomes = (outcome for model in models for outcome in model.matches.values())
-    untimed = (it for it in outcomes if not isinstance(it, EqualTimeOutcome))
-    slowest_s = max((it.seconds / sum(it.histogram) for it in untimed), default=0.0)
+def _estimate_seconds_per_opening(models: Sequence[Model], test_factor: int) -> float:
+    """Return an opening's duration in the models' slowest match, at a rating match's budget."""
+    slowest_s = 0.0
+    for model in models:
+        for key, outcome in model.matches.items():
+            if not isinstance(outcome, EqualTimeOutcome):
+                is_test = len(key) == len(model.sha256)  # Only a test's key is a bare hash.
+                opening_s = outcome.seconds / sum(outcome.histogram)
+                slowest_s = max(slowest_s, opening_s / test_factor if is_test else opening_s)
     return slowest_s or TARGET_DURATION_S / MIN_OPENINGS
 
 

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from benchmarks.experiments.curves import CurveRun
 from ringrift.cluster.pipeline.evaluation import opponents
 from ringrift.cluster.state.work import RATING_PREFIX, EvaluationOutcome, Item, ServedOutcome
+from tests.support.cluster.pipeline.evaluation import schedule_evaluations
 
 
 class DeepRun(CurveRun):
@@ -13,6 +14,12 @@ class DeepRun(CurveRun):
     def __init__(self, per_doubling: float, seed: int = 0, *, is_mature: bool = True) -> None:
         super().__init__(lambda doublings: 1850 + per_doubling * doublings, seed)
         self.settings = replace(self.settings, deep_search_samples=int(is_mature))
+
+    def play_next_match(self) -> bool:
+        # As in a cluster, the longest pause starts a test that the budget does not cover yet.
+        now_ms = self.ledger.entries[-1].at_ms
+        self._apply(schedule_evaluations(self.state, self.settings, now_ms=now_ms))
+        return super().play_next_match()
 
     def play_item(self, item: Item) -> EvaluationOutcome:
         work = item.payload
