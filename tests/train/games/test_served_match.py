@@ -113,6 +113,7 @@ def test_matches_use_8_bits_except_for_what_an_earlier_release_replays(changes, 
     assert precisions == expected
 
 
+@pytest.mark.extended
 def test_batched_games_reuse_as_many_evaluations_as_single_games():
     def play(concurrent_games):
         player = create_player()
