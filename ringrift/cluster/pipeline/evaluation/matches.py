@@ -36,9 +36,9 @@ LARGE_BOARD_DIVISOR = 4
 MIN_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice."""
 MATURE_TEST_FACTOR = 2
-"""Much of what a model learns from deep self-play shows only in a deeper search.
+"""Multiplier for a mature model's test, because a shallow search can hide its gain.
 
-Rating matches keep their simulations, because half as many games would not show a trend.
+It does not apply to rating matches, whose fixed time budget would then cover half as many games.
 """
 
 
@@ -68,7 +68,7 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
 
 
 def choose_test_factor(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """Return the simulations of a title's test, relative to those of other matches."""
+    """Return the multiplier for a promotion test's simulations per move."""
     return MATURE_TEST_FACTOR if is_mature(state, config, settings) else 1
 
 
