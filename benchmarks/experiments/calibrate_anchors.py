@@ -44,6 +44,8 @@ GAMES = {
     "hexagonal": (0, 24, 0, 0),
 }
 """Games for each of `PAIRS`, by configuration or else by board. Large boards cost far more."""
+BUILTIN_GAMES_FACTOR = 5
+"""A built-in model needs a narrower margin than an anchor, to rate above its predecessor."""
 GAMES_PER_CHUNK = 24
 
 Key = tuple[str, str, str]
@@ -65,7 +67,8 @@ def list_pairs(config: Config, *, builtin: bool) -> list[tuple[tuple[str, str], 
     if not builtin:
         return [*pairs]
     (anchor, _), games = next(pair for pair in reversed(pairs) if pair[1])
-    return [((inspect_model_file(get_model_path(config.name)).sha256, anchor), games)]
+    model = inspect_model_file(get_model_path(config.name)).sha256
+    return [((model, anchor), BUILTIN_GAMES_FACTOR * games)]
 
 
 def play_chunk(config: Config, played: CalibrationMatch, games: int) -> CalibrationMatch:
@@ -88,7 +91,8 @@ def play_chunk(config: Config, played: CalibrationMatch, games: int) -> Calibrat
 
 
 def save(out: Path, matches: dict[Key, CalibrationMatch]) -> None:
-    lines = msgspec.json.Encoder().encode_lines([matches[key] for key in sorted(matches)])
+    """Write each game configuration's matches in the order in which they began."""
+    lines = msgspec.json.Encoder().encode_lines(sorted(matches.values(), key=lambda it: it.config))
     write_file(out, lambda file: file.write(lines))
 
 

@@ -20,7 +20,11 @@ GAMES_SHA256 = "dd9d10fa30f928ffc9948cc1dd28b60ba95043c75305dfd4a41985ed5ae05641
 """The games on which the known-answer check trains."""
 CALIBRATION_PATH = DIRECTORY / "anchors" / "calibration.jsonl"
 BUILTIN_MATCHES_PATH = DIRECTORY / "anchors" / "builtin.jsonl"
-"""The built-in models against an anchor. `lone` is the model's hash."""
+"""The built-in models against an anchor. `lone` is the model's hash.
+
+A game configuration's last match is that of its current model. The others hold the ratings of
+clusters that started from an earlier release's model.
+"""
 
 ANCHOR_SIMULATIONS = {"anchor-2": 2, "anchor-8": 8, "anchor-32": 32, "anchor-128": 128}
 """Each anchor's simulations per move. A factor of four is worth about 150 Elo with two players."""

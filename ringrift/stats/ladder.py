@@ -37,7 +37,7 @@ class BuiltinRating(NamedTuple):
 @cache
 def load_builtin_rating(config: str) -> BuiltinRating | None:
     """Return the packaged rating of a configuration's built-in model, if there is one."""
-    for played in read_calibration(BUILTIN_MATCHES_PATH):
+    for played in reversed(read_calibration(BUILTIN_MATCHES_PATH)):
         anchor = load_ladder(config).get(played.others)
         if played.config == config and anchor is not None and anchor.elo is not None:
             match = Match.from_histogram(played.lone, played.others, played.histogram)

@@ -17,6 +17,7 @@ from ringrift.cluster.pipeline.models.initial_models import (
     list_configs_behind_builtin,
 )
 from ringrift.cluster.pipeline.models.parents import select_lineage
+from ringrift.cluster.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.cluster.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.cluster.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.cluster.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -26,6 +27,7 @@ from ringrift.node.api.references import read_builtin_model
 from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.settings.profile import list_builtin_profiles, load_settings
 from ringrift.settings.schema import PipelineSettings, Settings
+from ringrift.stats.ladder import load_ladder
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import GainView, TrendView
@@ -34,6 +36,8 @@ from tests.support.node.api.operator_actions import perform
 from tests.support.node.context import fake_context
 from tests.support.node.process import PROFILE, NodeProcess
 
+EARLIER_BUILTIN = "bddefa261028218c1b4ae3413b17d95cab8ac5155d58e254ee54af38fd5097ba"
+"""The `hex8_2p` model of release 0.6.0."""
 OTHER = "square8_3p"
 SETTINGS = PipelineSettings(configs=(CONFIG, OTHER), initial_models="builtin")
 
@@ -150,6 +154,24 @@ def test_only_a_clearly_weaker_champion_is_challenged_and_only_once(lead, expect
     assert list_challenges(ledger, lead, replace(SETTINGS, initial_models="random")) == []
     assert list_challenges(ledger, lead) == expected
     assert ledger.state.configs.rows[CONFIG].champion == trained
+
+
+def start_from(model: str) -> Ledger:
+    ledger = new_cluster()
+    import_model(ledger, model, builtin.NAME)
+    perform(ledger, SetChampion(config=CONFIG, model=model))
+    return ledger
+
+
+def test_earlier_builtin_model_is_challenged_whatever_its_rating():
+    assert list_challenges(start_from(EARLIER_BUILTIN), GainView(10, 50)) == [CONFIG]
+    assert list_challenges(start_from(read_builtin_model(CONFIG).sha256), GainView(0, 0)) == []
+
+
+def test_earlier_builtin_model_keeps_its_rating():
+    registry = snapshot_registry(start_from(EARLIER_BUILTIN).state, {})
+    (model,) = build_models_view(registry, 0).models
+    assert model.rating.elo > load_ladder(CONFIG)["anchor-32"].elo
 
 
 def test_trial_run_that_ended_before_its_first_champion_is_challenged():

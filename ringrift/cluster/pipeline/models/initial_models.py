@@ -10,8 +10,10 @@ an upgrade. There, the built-in model is an ordinary candidate, and the promotio
 from collections.abc import Mapping
 
 from ringrift import builtin
+from ringrift.builtin.history import count_builtin_games
 from ringrift.cluster.state.state import ClusterState
 from ringrift.settings.schema import PipelineSettings
+from ringrift.stats.ladder import load_builtin_rating
 from ringrift.wire.views import TrendView
 
 
@@ -25,18 +27,25 @@ def list_configs_behind_builtin(
 ) -> list[str]:
     """Return the started configurations whose champion is clearly weaker, or that have none.
 
-    A close champion is not challenged, because a promotion restarts training from the winner. The
-    challenge also waits for an upgrade to finish, so that every node can load the model.
+    A close champion is not challenged, because a promotion restarts training from the winner. An
+    earlier built-in model needs no rating, because a match confirmed each replacement. The
+    challenge waits for an upgrade to finish, so that every node can load the model.
     """
 
     def is_behind(config: str) -> bool:
-        if state.configs.rows[config].champion is None:
+        champion = state.configs.rows[config].champion
+        if champion is None or _is_earlier_builtin(config, champion):
             return True
         lead = trends[config].over_builtin if config in trends else None
         return lead is not None and lead.elo + lead.margin < 0
 
     started = [it for it in _list_builtin_configs(state, settings) if not _is_unstarted(state, it)]
     return list(filter(is_behind, started)) if state.features.is_newest else []
+
+
+def _is_earlier_builtin(config: str, model: str) -> bool:
+    current = load_builtin_rating(config)
+    return current is not None and model != current.sha256 and count_builtin_games(model) > 0
 
 
 def _list_builtin_configs(state: ClusterState, settings: PipelineSettings) -> list[str]:
