@@ -52,10 +52,12 @@ def find_test_deadline_ms(
     It may start if tests are within their share, or the title has had none for too long.
     """
     config = challenge.model.config
+    delay_ms = compute_max_test_delay_ms(state, unreachable)
+    if (first_ms := _find_first_test_ms(state, challenge, delay_ms)) > now_ms:
+        return first_ms
     spent = measure_core_time(state, config)
     if spent.evaluation_s <= settings.evaluation_share * spent.total_s:
         return None
-    delay_ms = compute_max_test_delay_ms(state, unreachable)
     for item in state.work.finished("evaluation", config):
         deadline_ms = (item.ended_at_ms or 0) + delay_ms
         if deadline_ms <= now_ms:
@@ -63,6 +65,18 @@ def find_test_deadline_ms(
         if _has_tested(state, item, challenge.title):
             return deadline_ms
     return None
+
+
+def _find_first_test_ms(state: ClusterState, challenge: Challenge, delay_ms: float) -> float:
+    """Return the earliest time for a trained model's test against an imported one, or else 0.
+
+    The share cannot delay a first test, because none has been charged. A small cluster would spend
+    its first hours on twelve tests of models that have trained for a minute.
+    """
+    holder = state.models.rows.get(challenge.holder or "")
+    if holder is None or not holder.is_seed or challenge.model.is_seed or delay_ms == TEST_DELAY_MS:
+        return 0
+    return holder.at_ms + delay_ms - TEST_DELAY_MS
 
 
 def _has_tested(state: ClusterState, item: Item, title: TitleName) -> bool:

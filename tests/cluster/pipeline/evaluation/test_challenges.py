@@ -131,6 +131,25 @@ def test_configurations_that_share_a_slot_wait_longer_between_tests(
     assert (model in list_tested(ledger, SPENT, unreachable=unreachable, now_ms=now_ms)) == starts
 
 
+@pytest.mark.parametrize(
+    ("configs", "has_imported_champion", "is_imported", "delays"),
+    [(12, True, False, 2), (4, True, False, 0), (12, False, False, 0), (12, True, True, 0)],
+)
+def test_trained_model_waits_to_challenge_a_new_import_on_shared_slots(
+    configs, has_imported_champion, is_imported, delays
+):
+    ledger = Ledger.bootstrap()  # Node "n" has four slots.
+    for number, config in enumerate(it.name for it in CONFIGS if it.name != CONFIG):
+        mode = "active" if number < configs - 1 else "paused"
+        ledger.do(c.SetConfigMode(config=config, mode=mode, by="n"))
+    champion = import_model(ledger, 5) if has_imported_champion else ledger.publish(5)
+    ledger.do(c.SetChampion(config=CONFIG, model=champion, reason="first", by="n"))
+    model = import_model(ledger, 6) if is_imported else ledger.publish(6)
+    start_ms = ledger.state.models.rows[champion].at_ms + delays * TEST_DELAY_MS
+    assert model in list_tested(ledger, now_ms=start_ms)
+    assert (model in list_tested(ledger, now_ms=start_ms - 1)) == (delays == 0)
+
+
 def test_cluster_without_reachable_slots_counts_as_one_slot(ledger):
     assert compute_max_test_delay_ms(ledger.state, {"n"}) == TEST_DELAY_MS
 
