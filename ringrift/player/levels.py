@@ -46,9 +46,9 @@ class Level:
 # Level 10 takes up to about a second on one core.
 LEVELS: Final = {
     1: Level(1, 5.0, avoids_early_wins=True),
-    2: Level(1, 2.7, avoids_early_wins=True),
-    3: Level(1, 1.8, avoids_early_wins=True),
-    4: Level(1, 1.15, avoids_early_wins=True),
+    2: Level(1, 3.3, avoids_early_wins=True),
+    3: Level(1, 2.1, avoids_early_wins=True),
+    4: Level(1, 1.3, avoids_early_wins=True),
     5: Level(1, 0.25),
     6: Level(4, 0.5),
     7: Level(28, 0.5),
