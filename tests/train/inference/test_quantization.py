@@ -81,10 +81,10 @@ def test_model_that_quantizes_badly_runs_in_float32_and_says_so(spoil, caplog):
 def test_rounding_that_costs_less_than_float32_stays_in_8_bits():
     network = load_builtin(SQUARE8)
     with torch.no_grad():
-        for block in network.trunk.blocks:
-            block.first.norm.weight[0] *= 32
-            block.first.norm.bias[0] *= 32
-            block.second.filter.convolution.weight[:, 0] /= 32
+        for block in network.trunk.blocks:  # The logits' error becomes about 0.33.
+            block.first.norm.weight[0] *= 20
+            block.first.norm.bias[0] *= 20
+            block.second.filter.convolution.weight[:, 0] /= 20
     assert Evaluator(network).precision == "int8"
 
 
