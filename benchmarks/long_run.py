@@ -56,13 +56,13 @@ def read_usage(path: Path) -> list[Usage]:
     return msgspec.json.Decoder(Usage).decode_lines(path.read_bytes())
 
 
-def measure(sentinel: psutil.Process, earlier_cpu_s: float) -> Usage:
+def measure(sentinel: psutil.Process) -> Usage:
     """Read a node's process tree. A parent's CPU time includes that of its finished children."""
     arguments = sentinel.cmdline()
     data = arguments[arguments.index("--data") + 1]
     # du reports a failure if a job deletes a file meanwhile, but still prints the total.
     size = subprocess.run(["du", "-sb", data], capture_output=True, check=False).stdout
-    usage = Usage(time.time(), earlier_cpu_s, disk=int(size.split()[0]))
+    usage = Usage(time.time(), disk=int(size.split()[0]))
     for process in [sentinel, *sentinel.children(recursive=True)]:
         with suppress(psutil.NoSuchProcess):
             usage.cpu_s += sum(process.cpu_times()[:4])
@@ -77,11 +77,17 @@ def measure(sentinel: psutil.Process, earlier_cpu_s: float) -> Usage:
 def record(pid: int, path: Path) -> None:
     sentinel = psutil.Process(pid)
     earlier = read_usage(path) if path.exists() else []
-    earlier_cpu_s = earlier[-1].cpu_s if earlier else 0.0
+    total_s = earlier[-1].cpu_s if earlier else 0.0
+    previous_s = 0.0
     with suppress(psutil.NoSuchProcess), path.open("ab", buffering=0) as file:
         while True:
             time.sleep(INTERVAL_S)
-            file.write(msgspec.json.encode(measure(sentinel, earlier_cpu_s)) + b"\n")
+            usage = measure(sentinel)
+            # The tree loses the time of a process that ends without its parent waiting for it.
+            total_s += max(0.0, usage.cpu_s - previous_s)
+            previous_s = usage.cpu_s
+            usage.cpu_s = total_s
+            file.write(msgspec.json.encode(usage) + b"\n")
 
 
 def count_cpu_hours(nodes: dict[str, list[Usage]], times: list[float]) -> np.ndarray:
