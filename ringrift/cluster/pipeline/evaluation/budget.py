@@ -14,6 +14,8 @@ from ringrift.wire.actions import TitleName
 
 TEST_DELAY_MS: Final = 30 * 60_000
 """The longest pause between a title's tests, with at least one slot per configuration."""
+FIRST_TEST_CORE_S: Final = 30 * 60
+"""The core time that ends the wait for a first test, so that a high priority shortens it."""
 RATING_FRACTION: Final = 0.5
 """The budget of rating matches, relative to that of tests. Little is used once ratings are precise.
 
@@ -53,9 +55,10 @@ def find_test_deadline_ms(
     """
     config = challenge.model.config
     delay_ms = compute_max_test_delay_ms(state, unreachable)
-    if (first_ms := _find_first_test_ms(state, challenge, delay_ms)) > now_ms:
-        return first_ms
     spent = measure_core_time(state, config)
+    first_ms = _find_first_test_ms(state, challenge, delay_ms)
+    if first_ms > now_ms and spent.total_s < FIRST_TEST_CORE_S:
+        return first_ms
     if spent.evaluation_s <= settings.evaluation_share * spent.total_s:
         return None
     for item in state.work.finished("evaluation", config):
@@ -68,7 +71,7 @@ def find_test_deadline_ms(
 
 
 def _find_first_test_ms(state: ClusterState, challenge: Challenge, delay_ms: float) -> float:
-    """Return the earliest time for a trained model's test against an imported one, or else 0.
+    """Return the deadline of a trained model's test against an imported one, or else 0.
 
     The share cannot delay a first test, because none has been charged. A small cluster would spend
     its first hours on twelve tests of models that have trained for a minute.

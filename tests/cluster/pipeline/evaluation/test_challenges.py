@@ -6,7 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.experiments.promotion import simulate_run
-from ringrift.cluster.pipeline.evaluation.budget import TEST_DELAY_MS, compute_max_test_delay_ms
+from ringrift.cluster.pipeline.evaluation.budget import (
+    FIRST_TEST_CORE_S,
+    TEST_DELAY_MS,
+    compute_max_test_delay_ms,
+)
 from ringrift.cluster.state import commands as c
 from ringrift.cluster.state.models import Verdict
 from ringrift.cluster.state.results import Refused
@@ -148,6 +152,18 @@ def test_trained_model_waits_to_challenge_a_new_import_on_shared_slots(
     start_ms = ledger.state.models.rows[champion].at_ms + delays * TEST_DELAY_MS
     assert model in list_tested(ledger, now_ms=start_ms)
     assert (model in list_tested(ledger, now_ms=start_ms - 1)) == (delays == 0)
+
+
+@pytest.mark.parametrize(("share", "starts"), [(0.9, False), (1.0, True)])
+def test_configuration_with_enough_core_time_need_not_wait_for_its_first_test(share, starts):
+    ledger = Ledger.bootstrap()
+    for config in CONFIGS:
+        ledger.do(c.SetConfigMode(config=config.name, mode="active", by="n"))
+    champion = import_model(ledger, 5)
+    ledger.do(c.SetChampion(config=CONFIG, model=champion, reason="first", by="n"))
+    ledger.finish_selfplay(ledger.add(), ledger.claim().claim, share * FIRST_TEST_CORE_S)
+    model = ledger.publish(6)
+    assert (model in list_tested(ledger, now_ms=ledger.entries[-1].at_ms)) == starts
 
 
 def test_cluster_without_reachable_slots_counts_as_one_slot(ledger):
