@@ -5,11 +5,10 @@
 Takes about 15 minutes on one core. The replicated state and the evaluation, promotion and rating
 controllers are real; only training and games are simulated. Each run ends after 30 promotions.
 
-The first table compares two estimators. `before` is the maximum-likelihood fit of state format 11,
-and `after` is the displayed rating. In both, candidates use most of the evaluation budget; with
-`spare time` the budget is five times larger. `bias` is the mean error of the champion's rating, `±`
-is the mean half-width of its 95% interval, and `covered` is how often the interval contains the
-true rating, for the champion and for all rated models. The last column is a share of all time.
+The first table describes the displayed ratings, with little and with five times as much time for
+matches. `bias` is the mean error of the champion's rating, `±` is the mean half-width of its 95%
+interval, and `covered` is how often the interval contains the true rating, for the champion and for
+all rated models. The last column is a share of all time.
 
 The second table explains the gap between a displayed rating and an independent 600-game match
 against the anchor, for runs that end near 1550 Elo. It adds one cause at a time.
@@ -19,7 +18,7 @@ import argparse
 import math
 import random
 import statistics
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
 from typing import NamedTuple
@@ -29,19 +28,19 @@ from ringrift.cluster.pipeline.evaluation import tournament
 from ringrift.cluster.pipeline.models.ratings import (
     ANCHOR,
     ANCHOR_ELO,
+    SERVED_STRETCH,
     build_models_view,
     collect_matches,
     snapshot_registry,
 )
 from ringrift.cluster.state import commands as c
-from ringrift.cluster.state.formats import NEWEST, RESULT_CODES
 from ringrift.cluster.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.settings.schema import PipelineSettings, PromotionSettings
 from ringrift.stats.ladder import load_ladder
 from ringrift.stats.promotion import RANDOM
-from ringrift.stats.rating import Match, Rating, fit_ratings
+from ringrift.stats.rating import Match, fit_ratings
 from ringrift.stats.scores import NORMAL_95, Histogram
-from ringrift.wire.views import ModelsView, RatingView
+from ringrift.wire.views import ModelsView
 from tests.support.cluster.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.cluster.state.cluster import SELFPLAY, Ledger
 
@@ -72,6 +71,7 @@ class Scenario:
         regression_rate: Fraction of training jobs that lose 200 Elo, which later jobs recover.
         seat_advantage: Standard deviation of the advantage that an opening gives the first seat.
         anchor_transfer: Fraction of a model's lead over the anchor that shows against the anchor.
+        stretch: Factor by which even openings enlarge the lead of one model over another.
     """
 
     players: int
@@ -82,16 +82,17 @@ class Scenario:
     regression_rate: float = 0.03
     seat_advantage: float = 0.0
     anchor_transfer: float = 1.0
+    stretch: float = SERVED_STRETCH
 
 
 class Run:
     """One configuration on a single node, which alternates between training and evaluation."""
 
-    def __init__(self, scenario: Scenario, seed: int, state_format: int = NEWEST):
+    def __init__(self, scenario: Scenario, seed: int):
         self.scenario, self.rng = scenario, random.Random(seed)
         self.config = f"hex8_{scenario.players}p"
         self.settings = PipelineSettings(configs=(self.config,))
-        self.ledger = Ledger.bootstrap(state_format)
+        self.ledger = Ledger.bootstrap()
         self.state = self.ledger.state
         self.ledger.do(c.SetConfigMode(config=self.config, mode="active", by="n"))
         self.elos = {RANDOM: 500.0}
@@ -159,6 +160,8 @@ class Run:
         lead = self.elos[player] - self.elos[opponent]
         if opponent == ANCHOR and lead > 0:
             lead *= scenario.anchor_transfer
+        if filtered:
+            lead *= scenario.stretch
         histogram = [0] * (seats + 1)
         for _ in range(openings):
             advantage = self.rng.gauss(0, scenario.seat_advantage)
@@ -191,30 +194,6 @@ class Run:
             self.ledger.do(command)
 
 
-Ratings = Mapping[str, Rating | RatingView]
-
-
-def rate_before(run: Run) -> Ratings:
-    return fit_ratings(run.list_matches(), ANCHOR, ANCHOR_ELO)
-
-
-def rate_after(run: Run) -> Ratings:
-    return {model.sha256: model.rating for model in run.view().models}
-
-
-def rate_without_selection(run: Run) -> Ratings:
-    """Rate as `before`, after replacing each promotion test with fresh games of the same length."""
-    matches = [
-        Match.from_histogram(
-            it.a, it.b, run.play(it.a, it.b, it.games // (it.opponents + 1), filtered=True)
-        )
-        if it.early
-        else it
-        for it in run.list_matches()
-    ]
-    return fit_ratings(matches, ANCHOR, ANCHOR_ELO)
-
-
 class Accuracy(NamedTuple):
     """The champion's error and 95% margin, and the fraction of all intervals that are correct."""
 
@@ -223,11 +202,12 @@ class Accuracy(NamedTuple):
     covered: float
 
 
-def measure_accuracy(run: Run, ratings: Ratings) -> Accuracy:
+def measure_accuracy(run: Run) -> Accuracy:
+    ratings = {model.sha256: model.rating for model in run.view().models}
     errors = {
         name: (rating.elo - run.elos[name], NORMAL_95 * rating.standard_error)
         for name, rating in ratings.items()
-        if name in run.state.models.rows and rating.elo is not None and rating.standard_error
+        if rating.elo is not None and rating.standard_error
     }
     covered = statistics.fmean(abs(error) <= margin for error, margin in errors.values())
     return Accuracy(*errors[run.champion], covered)
@@ -239,68 +219,52 @@ def format_accuracy(results: Sequence[Accuracy]) -> str:
     return f"{bias:+.0f} | {margin:.0f} | {champion:.0%} / {covered:.0%}"
 
 
-METHODS: dict[str, tuple[int, float, Callable[[Run], Ratings]]] = {
-    "before": (RESULT_CODES, BUSY_S, rate_before),
-    "after": (NEWEST, BUSY_S, rate_after),
-    "after, spare time": (NEWEST, SPARE_S, rate_after),
-}
-"""The state format, self-play time per generation and estimator of each table row."""
+BUDGETS = {"busy": BUSY_S, "spare time": SPARE_S}
 
 
 def print_coverage(runs: int) -> None:
-    print("| players | gain | ratings | true Elo | bias | ± | covered | rating matches |")
+    print("| players | gain | budget | true Elo | bias | ± | covered | rating matches |")
     print("| --- " * 8 + "|")
-    for players, gain, method in product((2, 4), ("small", "large"), METHODS):
-        state_format, selfplay_s, rate = METHODS[method]
+    for players, gain, budget in product((2, 4), ("small", "large"), BUDGETS):
         results, elos, shares = list[Accuracy](), list[float](), list[float]()
         for seed in range(runs):
-            run = Run(Scenario(players, gain, selfplay_s), seed, state_format).run()
-            results.append(measure_accuracy(run, rate(run)))
+            run = Run(Scenario(players, gain, BUDGETS[budget]), seed).run()
+            results.append(measure_accuracy(run))
             elos.append(run.elos[run.champion])
             shares.append(run.measure_rating_share())
         print(
-            f"| {players} | {gain} | {method} | {statistics.fmean(elos):.0f} "
+            f"| {players} | {gain} | {budget} | {statistics.fmean(elos):.0f} "
             f"| {format_accuracy(results)} | {statistics.fmean(shares):.1%} |",
             flush=True,
         )
 
 
 SHORT_RUN, SHORT_RUN_PROMOTIONS = Scenario(2, "fading"), 6
-CAUSES: dict[str, tuple[Scenario, Callable[[Run], Ratings]]] = {
-    "noise only": (SHORT_RUN, rate_without_selection),
-    "and selection": (SHORT_RUN, rate_before),
-    "and the opening filter": (replace(SHORT_RUN, seat_advantage=250.0), rate_before),
-    "and non-transitivity": (
-        replace(SHORT_RUN, seat_advantage=250.0, anchor_transfer=0.75),
-        rate_before,
-    ),
+CAUSES = {
+    "noise and selection": SHORT_RUN,
+    "and the opening filter": replace(SHORT_RUN, seat_advantage=250.0),
+    "and non-transitivity": replace(SHORT_RUN, seat_advantage=250.0, anchor_transfer=0.75),
 }
 
 
-def measure_gap(run: Run, ratings: Ratings) -> float:
+def measure_gap(run: Run) -> float:
     """Return the champion's rating minus its rating from an independent match with the anchor."""
     histogram = run.play(run.champion, ANCHOR, INDEPENDENT_GAMES // 2, filtered=False)
     match = Match.from_histogram(run.champion, ANCHOR, histogram)
     independent = fit_ratings([match], ANCHOR, ANCHOR_ELO)[run.champion]
-    return (ratings[run.champion].elo or math.nan) - (independent.elo or math.nan)
+    displayed = next(it.rating for it in run.view().models if it.sha256 == run.champion)
+    return (displayed.elo or math.nan) - (independent.elo or math.nan)
 
 
 def print_gaps(runs: int) -> None:
-    print("| causes | true Elo | before: gap | after: gap |")
+    print("| causes | true Elo | gap | standard deviation |")
     print("| --- " * 4 + "|")
-    for name, (scenario, rate) in CAUSES.items():
-        before, after, elos = list[float](), list[float](), list[float]()
-        for seed in range(runs):
-            old = Run(scenario, seed, RESULT_CODES).run(SHORT_RUN_PROMOTIONS)
-            new = Run(scenario, seed).run(SHORT_RUN_PROMOTIONS)
-            before.append(measure_gap(old, rate(old)))
-            after.append(measure_gap(new, rate_after(new)))
-            elos.append(old.elos[old.champion])
-        cells = [
-            f"{statistics.fmean(gaps):+.0f} (standard deviation {statistics.stdev(gaps):.0f})"
-            for gaps in (before, after)
-        ]
-        print(f"| {name} | {statistics.fmean(elos):.0f} | {' | '.join(cells)} |", flush=True)
+    for name, scenario in CAUSES.items():
+        finished = [Run(scenario, seed).run(SHORT_RUN_PROMOTIONS) for seed in range(runs)]
+        elo = statistics.fmean(run.elos[run.champion] for run in finished)
+        gaps = [measure_gap(run) for run in finished]
+        cells = f"{elo:.0f} | {statistics.fmean(gaps):+.0f} | {statistics.stdev(gaps):.0f}"
+        print(f"| {name} | {cells} |", flush=True)
 
 
 def main() -> None:

@@ -10,7 +10,6 @@ from benchmarks.experiments.ratings import (
     Run,
     Scenario,
     measure_accuracy,
-    rate_after,
 )
 from ringrift.cluster.pipeline.evaluation import opponents, tournament
 from ringrift.cluster.pipeline.evaluation.budget import RATING_FRACTION, measure_core_time
@@ -240,7 +239,7 @@ def test_operator_can_repeat_a_match_on_new_openings() -> None:
 def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> None:
     """A slice of `benchmarks/experiments/ratings.py`."""
     runs = [Run(Scenario(players, "large"), seed).run() for seed in range(4)]
-    results = [measure_accuracy(run, rate_after(run)) for run in runs]
+    results = [measure_accuracy(run) for run in runs]
     for run, result in zip(runs, results, strict=True):
         # These champions are thousands of Elo above the anchors, so the margin grows with the gain.
         gain = run.elos[run.champion] - run.scenario.first_elo
@@ -252,7 +251,7 @@ def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> N
 def test_spare_time_narrows_the_champions_interval() -> None:
     busy = Run(Scenario(2, "large", selfplay_s=200), 0).run(10)
     spare = Run(Scenario(2, "large", SPARE_S), 0).run(10)
-    margins = [measure_accuracy(run, rate_after(run)).margin for run in (busy, spare)]
+    margins = [measure_accuracy(run).margin for run in (busy, spare)]
     assert margins[1] < 0.8 * margins[0] and spare.measure_rating_share() <= 0.05
 
 
