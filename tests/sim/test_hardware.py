@@ -26,7 +26,7 @@ def simulate(fleet="h100"):
 def small_disk(monkeypatch):
     """Leave the H100 room for a part of its caches."""
     [h100] = FLEETS["h100"]
-    monkeypatch.setitem(FLEETS, "h100", (h100._replace(disk_bytes=34 * GB),))
+    monkeypatch.setitem(FLEETS, "h100", (h100._replace(disk_bytes=30 * GB),))
 
 
 def test_match_overtakes_self_play_on_a_busy_gpu():
