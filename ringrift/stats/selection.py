@@ -117,7 +117,9 @@ def scale_lead(match: Match, factor: float) -> Match:
     """Return a match whose lead in Elo is multiplied by `factor`. A sweep stays one."""
     own = (match.opponents * match.wins_a) ** factor
     others = match.opponents * (match.games - match.wins_a) ** factor
-    return replace(match, wins_a=match.games * own / (own + others))
+    # Dividing first keeps a sweep exact. Otherwise it can round to more wins than games.
+    score = own / (own + others)
+    return replace(match, wins_a=match.games * score)
 
 
 def _drop_saturated_matches(

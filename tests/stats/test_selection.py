@@ -98,6 +98,13 @@ def test_scaled_lead_is_that_multiple_in_elo(opponents: int):
     assert scale_lead(build(100), 0.8).wins_a == pytest.approx(build(80).wins_a)
 
 
+@pytest.mark.parametrize("opponents", [1, 2, 3])
+def test_scaled_sweep_is_exactly_a_sweep(opponents: int):
+    for games in range(1, 401):
+        for wins in (0, games):
+            assert scale_lead(Match("a", "b", opponents, wins, games), 0.8).wins_a == wins
+
+
 def test_model_that_has_met_only_an_anchor_moves_no_other():
     ladder = {"anchor": Rating(1500.0, 30.0, 400)}
     run = [Match("first", "heuristic", 1, 34, 40), Match("second", "first", 1, 26, 40, early=True)]
