@@ -50,8 +50,9 @@ def _init_without_refills(source: PanelSource, *arguments) -> None:
     source._can_refill = False
 
 
-def _count_evaluators_now(candidates: Candidates, model) -> bool:
+def _count_evaluators_now(candidates: Candidates, challenge) -> bool:
     """Use a panel exactly while enough evaluators are present, whatever happened before."""
+    model = challenge.model
     has_panel = candidates._state.panels.find_open(model.sha256) is not None
     return has_panel or len(candidates._evaluators.list_seatable(model)) >= MIN_PANEL_SIZE
 
