@@ -71,7 +71,6 @@ class Scenario:
         regression_rate: Fraction of training jobs that lose 200 Elo, which later jobs recover.
         seat_advantage: Standard deviation of the advantage that an opening gives the first seat.
         anchor_transfer: Fraction of a model's lead over the anchor that shows against the anchor.
-        stretch: Factor by which even openings enlarge the lead of one model over another.
     """
 
     players: int
@@ -82,7 +81,6 @@ class Scenario:
     regression_rate: float = 0.03
     seat_advantage: float = 0.0
     anchor_transfer: float = 1.0
-    stretch: float = SERVED_STRETCH
 
 
 class Run:
@@ -161,7 +159,7 @@ class Run:
         if opponent == ANCHOR and lead > 0:
             lead *= scenario.anchor_transfer
         if filtered:
-            lead *= scenario.stretch
+            lead *= SERVED_STRETCH
         histogram = [0] * (seats + 1)
         for _ in range(openings):
             advantage = self.rng.gauss(0, scenario.seat_advantage)
