@@ -6,6 +6,7 @@ Games depend on the model and the search budget, so only shards that share both 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 from statistics import fmean, median
 from typing import Final, NamedTuple
 
@@ -19,6 +20,9 @@ MIN_GAMES: Final = 96
 MIN_DIFFERENT_SHARE: Final = 0.75
 STARTUP_GAMES: Final = 128
 """A job plays up to this many games at once, so the first that it finishes are the shortest."""
+MIN_STARTUP_LENGTH: Final = 0.8
+"""The entropy of the shortest games can be half or twice that of the others. A node's first games
+therefore count only once their mean length is this fraction of the mean on all nodes."""
 
 
 def _read_entropy(facts: ShardFacts) -> float | None:
@@ -31,17 +35,21 @@ def _read_length(facts: ShardFacts) -> float | None:
 
 
 class _Metric(NamedTuple):
-    """A statistic of a shard, and the factor between two nodes that is a clear difference."""
+    """A statistic of a shard, and the factor between two nodes that is a clear difference.
+
+    `weigh` returns the number of values that a shard's statistic averages.
+    """
 
     name: str
     read: Callable[[ShardFacts], float | None]
+    weigh: Callable[[ShardFacts], int]
     min_ratio: float
 
 
 # Healthy nodes differ by up to 1.2 in both. A model that returns noise lowers the entropy by 1.7.
 _METRICS: Final = (
-    _Metric("policy entropy", _read_entropy, 1.4),
-    _Metric("game length", _read_length, 1.8),
+    _Metric("policy entropy", _read_entropy, attrgetter("full_rows"), 1.4),
+    _Metric("game length", _read_length, attrgetter("games"), 1.8),
 )
 
 
@@ -84,17 +92,12 @@ def find_outliers(shards: Iterable[Shard]) -> tuple[OutlierView, ...]:
 def _compare_nodes(
     group: dict[str, list[ShardFacts]], metric: _Metric
 ) -> Iterator[tuple[str, _Comparison]]:
-    means: dict[str, tuple[int, float]] = {}
-    for node, shards in group.items():
-        games = 0
-        total = 0.0
-        for facts in shards:
-            # A model can stay for hours, and its older games would hide a node's new fault.
-            if games < MIN_GAMES and (value := metric.read(facts)) is not None:
-                games += facts.games
-                total += facts.games * value
-        if games >= MIN_GROUP_GAMES:
-            means[node] = games, total / games
+    mean_length = _count_decisions_per_game([it for shards in group.values() for it in shards])
+    means = {
+        node: mean
+        for node, shards in group.items()
+        if (mean := _average_newest_games(shards, metric, mean_length))
+    }
     values = sorted(value for _, value in means.values())
     if len(values) < 2:
         return
@@ -105,6 +108,32 @@ def _compare_nodes(
         own = bisect_left(values, value)
         peers_value = median(values[:own] + values[own + 1 :]) if differs else value
         yield node, _Comparison(games, value, peers_value, differs)
+
+
+def _average_newest_games(
+    shards: list[ShardFacts], metric: _Metric, mean_length: float
+) -> tuple[int, float] | None:
+    """Return a node's game count and mean, or None if its games are too few or too short."""
+    newest: list[ShardFacts] = []
+    games = 0
+    total = 0.0
+    for facts in shards:
+        # A model can stay for hours, and its older games would hide a node's new fault.
+        if games < MIN_GAMES and (value := metric.read(facts)) is not None:
+            newest.append(facts)
+            games += facts.games
+            total += metric.weigh(facts) * value
+    weight = sum(map(metric.weigh, newest))
+    if games < MIN_GROUP_GAMES or not weight:
+        return None
+    is_starting = all(facts.first_game < STARTUP_GAMES for facts in newest)
+    if is_starting and _count_decisions_per_game(newest) < MIN_STARTUP_LENGTH * mean_length:
+        return None
+    return games, total / weight
+
+
+def _count_decisions_per_game(shards: list[ShardFacts]) -> float:
+    return sum(facts.decisions for facts in shards) / sum(facts.games for facts in shards)
 
 
 def _summarize_comparisons(

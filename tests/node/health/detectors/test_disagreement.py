@@ -27,12 +27,16 @@ def list_named(cluster: PanelCluster, detect=disagreement.detect) -> list[str]:
     return sorted(problem.about for problem in detect(scan))
 
 
-def play(cluster: PanelCluster, node: str, model: int, entropy=0.22, moves=60, simulations=32):
+def play(
+    cluster: PanelCluster, node: str, model: int, entropy=0.22, moves=60, simulations=32, first=128
+):
     ledger = cluster.ledger
     session = ledger.submit(0, 0, c.OpenSession(owner=node, boot=1)).session if node != "n" else 1
     facts = replace(
-        shard(1000 + ledger.state.index, first=128, games=32),
+        shard(1000 + ledger.state.index, first=first, games=32),
         source=sha(model),
+        decisions=32 * moves // 2,
+        full_rows=32 * moves // 4,
         steps=32 * 200,
         quality=ShardQuality(simulations, entropy, 0),
         stats=GameStats((2, 2), (32, 0, 0, 0, 0), 32 * moves),
@@ -51,6 +55,25 @@ def test_node_with_different_games_is_named(size: int, named: list[str], fault: 
     assert list_named(cluster) == named
     cluster.do(c.FailCheck(node="n1", boot=1, started_at_index=cluster.state.index, error="noise"))
     assert (list_named(cluster), list_named(cluster, wrong_answers.detect)) == ([], ["n1"])
+
+
+@pytest.mark.parametrize(
+    ("first", "moves", "named"), [(0, 20, []), (0, 60, ["n"]), (128, 40, ["n"])]
+)
+def test_shortest_games_of_a_new_job_are_not_compared(first: int, moves: int, named: list) -> None:
+    cluster = PanelCluster(2)
+    for _ in range(3):
+        play(cluster, "n", 1)
+    play(cluster, "n1", 1, entropy=0.44, moves=moves, first=first)
+    assert list_named(cluster) == named
+
+
+def test_entropy_of_short_games_counts_by_their_searches() -> None:
+    cluster = PanelCluster(2)
+    for moves, entropy in ((4, 0.9), (88, 0.22), (88, 0.22)):
+        play(cluster, "n", 1)
+        play(cluster, "n1", 1, entropy=entropy, moves=moves)
+    assert list_named(cluster) == []
 
 
 def test_games_of_other_models_or_budgets_are_not_compared() -> None:
