@@ -28,18 +28,25 @@ def list_named(cluster: PanelCluster, detect=disagreement.detect) -> list[str]:
 
 
 def play(
-    cluster: PanelCluster, node: str, model: int, entropy=0.22, moves=60, simulations=32, first=128
+    cluster: PanelCluster,
+    node: str,
+    model: int,
+    entropy=0.22,
+    moves=60,
+    simulations=32,
+    first=128,
+    games=32,
 ):
     ledger = cluster.ledger
     session = ledger.submit(0, 0, c.OpenSession(owner=node, boot=1)).session if node != "n" else 1
     facts = replace(
-        shard(1000 + ledger.state.index, first=first, games=32),
+        shard(1000 + ledger.state.index, first=first, games=games),
         source=sha(model),
-        decisions=32 * moves // 2,
-        full_rows=32 * moves // 4,
+        decisions=games * moves // 2,
+        full_rows=games * (moves // 4),
         steps=32 * 200,
         quality=ShardQuality(simulations, entropy, 0),
-        stats=GameStats((2, 2), (32, 0, 0, 0, 0), 32 * moves),
+        stats=GameStats((2, 2), (games, 0, 0, 0, 0), games * moves),
     )
     assert isinstance(ledger.do(c.RegisterShard(item=0, claim=0, shard=facts), session), ShardKept)
 
@@ -68,12 +75,29 @@ def test_shortest_games_of_a_new_job_are_not_compared(first: int, moves: int, na
     assert list_named(cluster) == named
 
 
-def test_entropy_of_short_games_counts_by_their_searches() -> None:
+def test_entropy_is_weighted_by_search_count() -> None:
     cluster = PanelCluster(2)
     for moves, entropy in ((4, 0.9), (88, 0.22), (88, 0.22)):
         play(cluster, "n", 1)
         play(cluster, "n1", 1, entropy=entropy, moves=moves)
     assert list_named(cluster) == []
+
+
+@pytest.mark.parametrize("sample", [{"games": 8}, {"moves": 2}], ids=["few_games", "no_searches"])
+def test_insufficient_sample_is_not_compared(sample: dict) -> None:
+    cluster = PanelCluster(2)
+    for _ in range(3):
+        play(cluster, "n", 1, first=0)
+    play(cluster, "n1", 1, entropy=0.9, **sample)
+    assert list_named(cluster) == []
+
+
+def test_older_games_do_not_hide_a_new_fault() -> None:
+    cluster = PanelCluster(3)
+    for number in range(12):
+        for node in cluster.keys:
+            play(cluster, node, 1, entropy=0.11 if node == "n1" and number >= 9 else 0.22)
+    assert list_named(cluster) == ["n1"]
 
 
 def test_games_of_other_models_or_budgets_are_not_compared() -> None:
