@@ -18,7 +18,11 @@ from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import Item
 from ringrift.node.health import detectors
 from ringrift.node.health.detectors.reported import detect_without_leader
-from ringrift.node.health.detectors.stalls import find_configs_expecting_games, newest_shard_hash
+from ringrift.node.health.detectors.stalls import (
+    find_configs_expecting_games,
+    is_queued_behind_selfplay,
+    newest_shard_hash,
+)
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.waiting import Obstacle
 from ringrift.node.health.quorum import diagnose_consensus, has_quorum
@@ -102,22 +106,30 @@ class ProblemTracker:
             return reported or self._reported
         self._record_outages(observed, now, quorum_held=True)
         self._leaderless_timers.clear()
-        expecting = find_configs_expecting_games(state, observed)
-        if expecting:
-            self._no_games_timers.overdue(expecting, now)
-        else:  # Pause rather than reset: an evaluation or low memory does not end a stall.
-            _pause_timers(self._no_games_timers, now - self._scanned_at)
-        quiet_s = {
-            config: now - since
-            for (config, newest), since in self._no_games_timers.items()
-            if newest == newest_shard_hash(state, config)
-        }
+        quiet_s = self._measure_quiet_s(state, observed, now)
         outages = {node: len(times) for node, times in self._outage_times.items()}
         scan = Scan(state, observed, quiet_s, outages)
         found = self._delay_clearing(list(find_problems(scan)), now)
         self.active = _select_persistent(found, self._problem_timers, now)
         self._reported_keys = frozenset(map(identify, self.active))
         return _sort_by_urgency(merge_by_cause(scan, self.active))
+
+    def _measure_quiet_s(
+        self, state: ClusterState, observed: Observation, now: float
+    ) -> dict[str, float]:
+        """Return each configuration's time without games in which a slot was available to it."""
+        timers = self._no_games_timers
+        expecting = find_configs_expecting_games(state, observed)
+        running = {key for key in expecting if not is_queued_behind_selfplay(state, key[0])}
+        # Pause rather than reset: other work or low memory does not end a stall.
+        _pause_timers(timers, now - self._scanned_at, running)
+        if expecting:
+            timers.overdue(expecting, now)
+        return {
+            config: now - since
+            for (config, newest), since in timers.items()
+            if newest == newest_shard_hash(state, config)
+        }
 
     def _carry_over(self, reported: tuple[ProblemView, ...]) -> list[ProblemView]:
         """Return the problems from before the leader was lost, which are assumed to persist."""
@@ -165,11 +177,9 @@ class ProblemTracker:
         self._down = down
 
 
-def _pause_timers(
-    timers: _Timers, elapsed_s: float, reported: AbstractSet[ProblemId] = frozenset()
-) -> None:
-    """Exclude `elapsed_s` from the timers of problems that have not been reported yet."""
-    for key in timers.keys() - reported:
+def _pause_timers(timers: _Timers, elapsed_s: float, running: AbstractSet[tuple[str, str]]) -> None:
+    """Exclude `elapsed_s` from all timers except those in `running`."""
+    for key in timers.keys() - running:
         timers[key] += elapsed_s
 
 

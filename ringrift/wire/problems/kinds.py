@@ -576,7 +576,7 @@ WORK_WAITS = _work(
     "work_waits",
     "warning",
     STALLED,
-    "A training job or evaluation has waited an hour for a slot.",
+    "Work has waited an hour for a slot.",
     report_after_s=60.0,
 )
 WORK_LATE = _work(

@@ -232,6 +232,56 @@ def test_unscheduled_configuration_is_not_overdue() -> None:
     assert (late.kind, late.about) == ("no_games", CONFIG)
 
 
+class BusySlot:
+    """A node that plays `hex8_3p` while an item of `CONFIG`, with a deadline of 600 s, waits."""
+
+    def __init__(self) -> None:
+        self.ledger = cluster("a", "b")
+        self.tracker = ProblemTracker()
+        self.now_s = 0
+        for number in range(1, 11):
+            self.ledger.register(number)
+        self.ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
+        self.ledger.add(config="hex8_3p")
+        self.ledger.claim()
+        self.queued_at_ms = self.ledger.state.work.rows[self.ledger.add()].queued_at_ms
+
+    def wait(self, seconds: int) -> set[str]:
+        """Return the kinds of problems that appear in the next seconds."""
+        found = set()
+        for _ in range(seconds // 10):
+            self.now_s += 10
+            seen = observed(now_ms=self.queued_at_ms + 1000 * self.now_s)
+            found |= {
+                each.kind for each in self.tracker.update(self.ledger.state, seen, self.now_s)
+            }
+        return found
+
+
+def test_waiting_behind_other_selfplay_does_not_count_as_a_stall() -> None:
+    slot = BusySlot()
+    assert slot.wait(1_800) == set()
+    slot.ledger.claim(node="x")
+    assert slot.wait(590) == set()
+    assert slot.wait(30) == {"no_games"}
+
+
+def test_selfplay_that_waits_an_hour_behind_other_selfplay_is_reported() -> None:
+    slot = BusySlot()
+    assert slot.wait(3_590) == set()
+    assert slot.wait(100) == {"work_waits"}
+
+
+def test_selfplay_may_wait_for_a_long_training_job() -> None:
+    ledger = cluster("a", "b")
+    ledger.register(1)
+    ledger.add(training((sha(1),)))
+    ledger.claim()
+    ledger.add()
+    found = list_problems(ledger, observed(now_ms=2 * HOUR_MS))
+    assert [each.key for each in found] == [f"training:{CONFIG}"]
+
+
 def test_new_games_clear_a_selfplay_failure() -> None:
     ledger = cluster("a", "b")
     item = ledger.add(attempts=1)

@@ -20,6 +20,7 @@ from ringrift.cluster.state.members import Member
 from ringrift.cluster.state.state import ClusterState
 from ringrift.cluster.state.work import Item, Kind
 from ringrift.node.health.detectors.failed_jobs import find_failed_item
+from ringrift.node.health.names import format_work_kind
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.stalled import build_stall, describe_unschedulable
@@ -28,7 +29,7 @@ from ringrift.wire.views import FixStep, ProblemView
 from ringrift.wire.work_kinds import WORK_KINDS
 
 MAX_QUEUE_WAIT_S = 3600.0
-"""Time that a training job or evaluation may wait for a free slot."""
+"""Time that work may wait for a free slot."""
 
 WARMUP_S = 3600.0
 """Time after a configuration's first model during which its training rate is not yet reliable."""
@@ -45,6 +46,9 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
             stall = describe_unschedulable(scan, config, kind)
             if stall is None and kind == "selfplay":
                 stall = _detect_no_games(scan, config)
+                if stall is None and is_queued_behind_selfplay(scan.state, config):
+                    pending = list(scan.state.work.select("pending", kind, config))
+                    stall = _detect_long_wait(scan.observed, pending)
             elif stall is None:
                 items = list(scan.state.work.matching(config, kind))
                 stall = _detect_long_wait(scan.observed, items)
@@ -77,6 +81,15 @@ def find_configs_expecting_games(
     }
 
 
+def is_queued_behind_selfplay(state: ClusterState, config: str) -> bool:
+    """Return whether self-play runs only for other configurations.
+
+    One such job may last as long as the shortest deadline for games, so the wait has its own limit.
+    """
+    work = state.work
+    return bool(work.count("claimed", "selfplay")) and not work.count("claimed", "selfplay", config)
+
+
 def newest_shard_hash(state: ClusterState, config: str) -> str:
     """Return the hash of a configuration's newest shard, or an empty string if it has none."""
     return next((shard.facts.sha256 for shard in state.shards.newest_first(config)), "")
@@ -93,7 +106,7 @@ def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -
 
 
 def _detect_long_wait(observed: Observation, items: list[Item]) -> ProblemView | None:
-    """Report a training job or evaluation that has waited too long for a free slot."""
+    """Report work that has waited too long for a free slot."""
     waiting = [item for item in items if item.state == "pending" and not item.waits_for]
     if not waiting or any(item.state == "claimed" for item in items):
         return None
@@ -104,7 +117,7 @@ def _detect_long_wait(observed: Observation, items: list[Item]) -> ProblemView |
     return build_stall(
         kinds.WORK_WAITS,
         item,
-        f"{item.kind} #{item.id} is waiting for a node with a free slot",
+        f"{format_work_kind(item.kind)} #{item.id} is waiting for a node with a free slot",
         fix=[FixStep(f"Add workers whose worker.kinds includes {item.kind}")],
         since_s=age_s,
     )
