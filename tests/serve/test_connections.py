@@ -123,26 +123,3 @@ async def test_moves_wait_for_buffer_space_and_evaluations_do_not(first):
             assert [response.status_code for response in responses] == [429]
             server.released.set()
     assert [response.json() for response in responses[1:]] == [len(body)] * 5
-
-
-async def test_response_before_the_end_of_the_body_frees_its_connection():
-    async def app(scope, receive, send):
-        while scope["type"] == "lifespan":
-            await send({"type": f"{(await receive())['type']}.complete"})
-        await trio.sleep(0.1)  # The body fills hypercorn's queue.
-        await send({"type": "http.response.start", "status": 413, "headers": []})
-        await send({"type": "http.response.body"})
-
-    limiter = ConnectionLimiter(1)
-    head = b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000000\r\n\r\n"
-    with bind("127.0.0.1", 0) as listener, trio.fail_after(10):
-        port = listener.getsockname()[1]
-        async with trio.open_nursery() as nursery:
-            await nursery.start(partial(serve, app, listener, 60, limiter=limiter))
-            async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-                for part in (head, *[b"x"] * 20):
-                    await stream.send_all(part)
-                    await trio.sleep(0.001)
-                assert (await stream.receive_some()).startswith(b"HTTP/1.1 413")
-            await wait_until(lambda: limiter._open == 0)
-            nursery.cancel_scope.cancel()

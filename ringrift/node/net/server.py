@@ -16,9 +16,8 @@ from ringrift.base.clock import Clock
 from ringrift.base.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
-from ringrift.wire.http.server import (
-    serve,
-)
+from ringrift.wire.http.server import serve
+from ringrift.wire.join import Place
 from ringrift.wire.problems import kinds
 
 BIND_RETRY_S = 3.0
@@ -36,10 +35,12 @@ def build_server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
     async def body(reporter: LoopReporter) -> None:
         while True:
             with await bind(reporter) as listener:
+                name = listener.getsockname()
                 is_unix = listener.family == socket.AF_UNIX
-                file = SocketFile(Path(listener.getsockname())) if is_unix else None
+                file = SocketFile(Path(name)) if is_unix else None
+                address = name if is_unix else f"http://{Place(*name[:2])}"
                 async with trio.open_nursery() as nursery:
-                    (address,) = await nursery.start(serve, app, listener, keep_alive_s)
+                    await nursery.start(serve, app, listener, keep_alive_s)
                     reporter.ready(f"listening on {address}")
                     if file is not None:
                         await file.cancel_when_lost(nursery.cancel_scope)

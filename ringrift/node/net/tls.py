@@ -9,20 +9,17 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from socket import socket
-from typing import cast
 
 import structlog
 import trio
-from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.trio.worker_context import WorkerContext
-from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
 from ringrift.base.clock import Clock
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address
 from ringrift.wire.certificates import ALPN_PEER, Subject, parse_peer_expiry, parse_peer_subject
-from ringrift.wire.http.server import SafeTCPServer, build_server_config
+from ringrift.wire.http.server import SafeTCPServer, build_server_config, wrap_app
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import open_stream
@@ -129,7 +126,7 @@ class PeerPort:
         self.open = self.rejected = 0
         self._listener, self._contexts, self._clock = listener, contexts, clock
         self._is_trusted, self._accept = is_trusted, accept
-        self._app = ASGIWrapper(cast("ASGIFramework", app))
+        self._app = wrap_app(app)
         self._config = build_server_config()
 
     async def run(self) -> None:

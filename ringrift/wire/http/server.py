@@ -1,28 +1,29 @@
-"""Serve HTTP with hypercorn, isolating failures to the connection that caused them.
+"""Serve HTTP with hypercorn, and keep failed or abandoned connections from piling up.
 
-In hypercorn 0.18.0, an exception in one connection escapes to the nursery and stops the process. A
-valid WebSocket upgrade followed by garbage in the same packet is enough (hypercorn #225).
-`SafeTCPServer` logs the exception and closes the connection. It replaces the private
-`hypercorn.trio.run.TCPServer`, so pyproject.toml pins the version and a fuzz test covers it.
-
-Hypercorn also holds disconnected sockets for the whole keep-alive timeout (300 port checks would
-hold 300 descriptors for 75 s) and has no connection limit, so a node could run out of descriptors.
-`SafeTCPServer` closes these sockets immediately, and `ConnectionLimiter` evicts idle connections.
+Hypercorn has no connection limit, and keeps a connection open after a client disconnects or a
+response fails, so a node could run out of descriptors. `SafeTCPServer` and `ClosingProtocol` close
+these connections, and `ConnectionLimiter` evicts idle ones. They replace private classes, so
+pyproject.toml pins the version.
 """
 
 import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
-from functools import cached_property
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import cached_property, partial
 from typing import cast
 
-import hypercorn.trio.run
+import h11
+import hypercorn.protocol
 import structlog
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
-from hypercorn.config import Config, Sockets
+from hypercorn.config import Config
+from hypercorn.events import Closed
+from hypercorn.protocol.h11 import H11Protocol
 from hypercorn.trio.tcp_server import TCPServer
+from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ASGIFramework
+from hypercorn.utils import ClientDisconnectedError
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.base.limits import get_open_file_limit
@@ -98,12 +99,25 @@ class ServerConfig(Config):
         self.exposed_limiter = ConnectionLimiter(MAX_EXPOSED_CONNECTIONS)
 
 
+class ClosingProtocol(H11Protocol):
+    """Closes a connection whose request or response is incomplete when its handler returns."""
+
+    async def _maybe_recycle(self) -> None:
+        if self.stream is not None:  # A shutdown must not interrupt the handler.
+            return
+        if self.connection.our_state is h11.DONE and self.connection.their_state is h11.DONE:
+            await super()._maybe_recycle()
+        else:
+            await self.send(Closed())
+
+
 class SafeTCPServer(TCPServer):
     """A connection handler that contains exceptions and exits when the client disconnects."""
 
     _disconnected = False
 
     async def run(self) -> None:
+        hypercorn.protocol.H11Protocol = ClosingProtocol  # pyright: ignore[reportPrivateImportUsage]
         try:
             async with self._limiter.admit() as admitted:
                 if admitted:
@@ -111,7 +125,7 @@ class SafeTCPServer(TCPServer):
                 else:
                     await trio.aclose_forcefully(self.stream)
         except* Exception as failures:  # noqa: BLE001 - must not stop the server
-            log.warning("connection failed", reason=repr(failures.exceptions[0])[:300])
+            _log_failure(failures.exceptions[0])
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await trio.aclose_forcefully(self.stream)
 
@@ -122,15 +136,33 @@ class SafeTCPServer(TCPServer):
             return self.config.exposed_limiter
         return self.config.limiter
 
+    @cached_property
+    def _reading(self) -> trio.CancelScope:
+        return trio.CancelScope()
+
+    async def _close(self) -> None:
+        await super()._close()
+        self._reading.cancel()  # A pipelined request would wait forever for its turn.
+
     async def _read_data(self) -> None:
-        await super()._read_data()
+        try:
+            with self._reading:
+                await super()._read_data()
+        except Exception as error:  # Hypercorn would report it only to its disabled log.
+            _log_failure(error)
+            raise
         self._disconnected = True
-        await self.idle_task.stop()
+        # Hypercorn assumes that the client still reads, and would let the handler continue.
+        await self.protocol.handle(Closed())
 
     async def _idle_timeout(self) -> None:
         if not self._disconnected:  # Finishing a response restarts the idle timer.
             with self._limiter.idle(self.stream):
                 await super()._idle_timeout()
+
+
+def _log_failure(error: BaseException) -> None:
+    log.warning("connection failed", reason=repr(error)[:300])
 
 
 def _is_exposed_connection(stream: object) -> bool:
@@ -174,6 +206,30 @@ def _discard_unread_bodies(app: ASGIApp) -> ASGIApp:
     return run
 
 
+def _report_disconnects_as_messages(app: ASGIApp) -> ASGIApp:
+    """Use ASGI 2.3, in which a disconnect is a message and sending raises no `OSError`.
+
+    With a later version, Starlette notices a disconnect only when a stream next sends, and leaves
+    the stream's generator open.
+    """
+
+    async def run(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_if_connected(message: Message) -> None:
+            with suppress(ClientDisconnectedError):
+                await send(message)
+
+        scope["asgi"]["spec_version"] = "2.3"
+        await app(scope, receive, send_if_connected)
+
+    return run
+
+
+def wrap_app(app: ASGIApp) -> ASGIWrapper:
+    """Prepare an application for `SafeTCPServer`."""
+    wrapped = _report_disconnects_as_messages(_discard_unread_bodies(app))
+    return ASGIWrapper(cast("ASGIFramework", wrapped))
+
+
 def build_server_config() -> ServerConfig:
     """Configure hypercorn for HTTP/1.1 only, without a Server header or logging."""
     config = ServerConfig()
@@ -187,7 +243,7 @@ async def serve(
     app: ASGIApp,
     listener: socket.socket,
     keep_alive_s: float,
-    task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     *,
     until: Callable[[], Awaitable[None]] = trio.sleep_forever,
     grace_s: float = 1.0,
@@ -198,17 +254,27 @@ async def serve(
     In the latter case, requests in progress have `grace_s` seconds to finish. `limiter` replaces
     the default limits on both local and exposed connections.
     """
-    # Patch here instead of at import time, so that only server processes are affected.
-    hypercorn.trio.run.TCPServer = SafeTCPServer  # pyright: ignore[reportPrivateImportUsage]
     config = build_server_config()
     config.keep_alive_timeout = keep_alive_s
-    config.graceful_timeout = grace_s
     if limiter is not None:
         config.limiter = config.exposed_limiter = limiter
-    await hypercorn.trio.run.worker_serve(
-        ASGIWrapper(cast("ASGIFramework", _discard_unread_bodies(app))),
-        config,
-        sockets=Sockets([], [listener], []),
-        shutdown_trigger=until,
-        task_status=task_status,
-    )
+    wrapped = wrap_app(app)
+    context = WorkerContext(None)
+
+    async def serve_connection(stream: trio.SocketStream) -> None:
+        await SafeTCPServer(wrapped, config, context, {}, stream).run()  # pyright: ignore[reportArgumentType]
+
+    listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(listener))]
+    # Hypercorn's `worker_serve` cancels requests without their grace period.
+    async with trio.open_nursery() as connections:
+        async with trio.open_nursery() as accepting:
+            accepting.start_soon(
+                partial(
+                    trio.serve_listeners, serve_connection, listeners, handler_nursery=connections
+                )
+            )
+            task_status.started()
+            await until()
+            accepting.cancel_scope.cancel()
+        await context.terminated.set()
+        connections.cancel_scope.relative_deadline = grace_s
