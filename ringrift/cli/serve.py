@@ -24,7 +24,7 @@ from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.streams import exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
-from ringrift.serve.memory import DEFAULT_MAX_WORKERS, MemoryPlan, plan_memory
+from ringrift.serve.memory import DEFAULT_MAX_WORKERS, MemoryPlan, has_cuda_build, plan_memory
 from ringrift.serve.messages import DEFAULT_TIME_LIMIT_S, Limits
 from ringrift.settings.variables import SERVE_TOKEN_VARIABLE
 
@@ -162,7 +162,7 @@ def _plan_memory(workers: int | None) -> MemoryPlan:
     from ringrift.base.limits import detect_usable_cores, detect_usable_memory
 
     plan = plan_memory(detect_usable_memory().total_bytes, detect_usable_cores(), workers)
-    if (shortage := plan.describe_shortage()) is not None:
+    if (shortage := plan.describe_shortage(has_cuda=has_cuda_build())) is not None:
         warn(shortage)
     return plan
 

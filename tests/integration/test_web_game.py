@@ -109,7 +109,8 @@ def test_override_replaces_the_games_service(base: object, tmp_path: Path) -> No
     assert Path(services["ai-proxy"]["volumes"][0]["source"]).is_file()
 
 
-def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> None:
+def test_image_plays_level_10_in_the_documented_memory(network: Network, tmp_path: Path) -> None:
+    limit_bytes = 640 * MIB  # The image is built offline, with PyPI's CUDA build of PyTorch.
     service = merge_compose_files(tmp_path, DEVELOPMENT)["ai-service"]
     kind, *check_command = service["healthcheck"]["test"]
     assert kind == "CMD"  # podman adds this word itself.
@@ -117,7 +118,7 @@ def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> No
     address = f"{host.address}:8001"
     with start_podman(network.directory) as engine:
         engine.build_image()
-        with limit_memory(engine, network.directory, 512 * MIB) as limit:
+        with limit_memory(engine, network.directory, limit_bytes) as limit:
             podman = limit.podman
             podman.run(
                 *("run", "--detach", "--name=ai", "--init", "--http-proxy=false", *limit.options),
@@ -129,14 +130,16 @@ def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> No
 
             def is_healthy() -> bool:
                 state = json.loads(engine.run("inspect", "--format={{json .State}}", "ai"))
-                assert state["Running"], state
+                if not state["Running"]:
+                    subprocess.run([*podman.command, "logs", "ai"], check=False)
+                    pytest.fail(f"The container exited with code {state['ExitCode']}.")
                 check = [*podman.command, "healthcheck", "run", "ai"]
                 return subprocess.run(check, capture_output=True).returncode == 0
 
             assert not is_healthy()
             wait_for("the container is healthy", is_healthy, timeout_s=600)
             limits = json.loads(fetch(game, f"http://{address}/status"))["limits"]
-            assert limits["worker_memory_bytes"] < 512 * MIB
+            assert limits["worker_memory_bytes"] < limit_bytes
             load = build_load_command(address, "--level=10", "--in-turn", "--requests=204")
             results = json.loads(subprocess.check_output([*game.enter, *load], env=game.env))
             print(f"{limit.read_private_bytes() / MIB:.0f} MiB private after level 10")

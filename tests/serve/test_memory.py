@@ -1,19 +1,29 @@
 """The server, its workers and their search trees stay within the memory limit."""
 
 import json
+import platform
 import tracemalloc
+from functools import partial
 
 import pytest
+import torch
 
 from ringrift import Game, Model
 from ringrift.base.bounded import GIB, KIB, MIB
+from ringrift.builtin import get_model_path
+from ringrift.engine.config import Config
 from ringrift.player.memory import SearchMemory
 from ringrift.serve.decoding import decode_move_request, decode_web_request
-from ringrift.serve.memory import SERVER_BYTES, plan_memory
+from ringrift.serve.memory import SERVER_BYTES, has_cuda_build, plan_memory
 from ringrift.serve.messages import Limits, ModelIdentity
 from ringrift.serve.searcher import Searcher
 from ringrift.serve.tasks import LoadModel
 from ringrift.serve.webgame.messages import MoveRequest
+from ringrift.serve.worker_memory import WorkerMemory
+from ringrift.train.cpu.folding import fold_batch_norm
+from ringrift.train.inference.quantization import fuse_in_best_precision
+from ringrift.train.network.weights import load_weights
+from ringrift.train.training.validation import check_model
 from ringrift.wire.http.requests import RequestError
 from tests.support.player import build_network, save_model
 from tests.support.webgame import WebGame
@@ -25,13 +35,20 @@ from tests.support.webgame import WebGame
 )
 def test_default_workers_fit_the_limit(total_bytes, cores, workers):
     plan = plan_memory(total_bytes, cores)
-    assert (plan.workers, plan.describe_shortage()) == (workers, None)
+    assert (plan.workers, plan.describe_shortage(has_cuda=False)) == (workers, None)
     assert SERVER_BYTES + plan.buffered_bytes + workers * plan.worker_bytes <= total_bytes
 
 
-def test_limit_that_is_too_small_is_explained():
-    assert "1 worker needs 512 MiB" in plan_memory(400 * MIB, 2).describe_shortage()
-    assert "lower --workers" in plan_memory(GIB, 8, workers=4).describe_shortage()
+@pytest.mark.parametrize(("has_cuda", "needed_mib"), [(False, 512), (True, 640)])
+def test_limit_that_is_too_small_is_explained_with_one_that_suffices(has_cuda, needed_mib):
+    shortage = plan_memory(400 * MIB, 2).describe_shortage(has_cuda=has_cuda)
+    assert f"1 worker needs {needed_mib} MiB" in shortage
+    assert plan_memory(needed_mib * MIB, 2).describe_shortage(has_cuda=has_cuda) is None
+    assert "lower --workers" in plan_memory(GIB, 8, workers=4).describe_shortage(has_cuda=has_cuda)
+
+
+def test_cuda_build_is_detected_as_pytorch_reports_it():
+    assert has_cuda_build() == (torch.version.cuda is not None)
 
 
 def build_model(config, memory):
@@ -77,6 +94,35 @@ def test_model_that_does_not_fit_is_refused_unless_another_worker_has_it(tmp_pat
     assert (reply.status, searcher.models) == (422, {})
     assert b"Raise the memory limit" in reply.body
     assert searcher.run(LoadModel(*model, is_accepted=True)).status == 200
+
+
+@pytest.mark.extended
+def test_checks_of_the_largest_model_need_little_memory():
+    config = Config.parse("hexagonal_4p")
+    _, network = load_weights(get_model_path(config.name), config)
+    folded = fold_batch_norm(network.eval())
+    for check in (
+        partial(check_model, network, config, fused=True),
+        partial(fuse_in_best_precision, folded),
+    ):
+        check()  # This loads the kernels and tables.
+        tracemalloc.start()
+        try:
+            check()
+            assert tracemalloc.get_traced_memory()[1] < 12 * MIB
+        finally:
+            tracemalloc.stop()
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs malloc_trim")
+def test_search_gets_the_memory_that_was_freed_between_other_blocks():
+    memory = WorkerMemory(64 * GIB)
+    blocks = [b"x" * (64 * KIB) for _ in range(1_000)]
+    memory.reset()
+    before = memory.search.max_bytes
+    del blocks[::2]
+    memory.reset()
+    assert memory.search.max_bytes - before > 16 * MIB
 
 
 @pytest.mark.extended

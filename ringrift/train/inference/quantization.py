@@ -1,9 +1,12 @@
 """Decide whether a model runs in 8 bits on the CPU."""
 
 import logging
+import math
+from statistics import fmean
 from typing import Final
 
 import numpy as np
+import torch
 from torch import Tensor
 
 from ringrift.train.cpu.fused import FusedNetwork
@@ -31,13 +34,16 @@ def measure_int8_errors(
     exact: FusedNetwork, rounded: FusedNetwork, planes: Tensor
 ) -> tuple[float, float]:
     """Return the errors that `MAX_VALUE_ERROR` and `MAX_POLICY_ERROR` limit."""
-    count = len(planes)
-    wanted = np.linspace(0, count * exact.actions, count * _CHECKED_LOGITS, False, dtype=np.int64)
-    expected, found = exact(planes, wanted), rounded(planes, wanted)
-    values = (found.wins.softmax(1) - expected.wins.softmax(1)).numpy()
-    logits = found.policy.numpy().take(wanted) - expected.policy.numpy().take(wanted)
-    variances = logits.reshape(count, -1).var(axis=1)
-    return float(np.abs(values).mean()), float(np.sqrt(variances.mean()))
+    wanted = np.linspace(0, exact.actions, _CHECKED_LOGITS, False, dtype=np.int64)
+    value_errors: list[float] = []
+    variances: list[float] = []
+    for position in torch.split(planes, 1):  # All logits take 50 MB on the largest board.
+        expected = exact(position, wanted)
+        found = rounded(position, wanted)
+        value_errors.append(float((found.wins.softmax(1) - expected.wins.softmax(1)).abs().mean()))
+        logits = found.policy.numpy().take(wanted) - expected.policy.numpy().take(wanted)
+        variances.append(float(logits.var()))
+    return fmean(value_errors), math.sqrt(fmean(variances))
 
 
 def fuse_in_best_precision(folded: Network) -> FusedNetwork:

@@ -5,7 +5,6 @@ Finite weights are not enough: a diverged model can still overflow during infere
 
 import copy
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
 
 import numpy as np
@@ -32,6 +31,8 @@ With the default betas, the ratio stays below 7.3.
 """
 
 _POSITIONS = 12
+_BATCH_SIZE = 2
+"""A move server checks its models within its memory limit."""
 _EPSILON = 1e-5
 _WEIGHT_FIELDS = ("network", "average")
 _ADAM_FIELDS = ("exp_avg", "exp_avg_sq", "step")
@@ -139,15 +140,16 @@ def _check_finite(tensors: dict[str, Tensor]) -> None:
 
 
 def _infer(model: Network, planes: Tensor, fused: bool) -> Iterator[Outputs]:
-    channels_last = planes.contiguous(memory_format=torch.channels_last)
-    yield model(channels_last, auxiliary=True)
+    batches = torch.split(planes, _BATCH_SIZE)
     for_inference = fold_batch_norm(model)
-    yield for_inference(channels_last)
+    for batch in batches:
+        channels_last = batch.contiguous(memory_format=torch.channels_last)
+        yield model(channels_last, auxiliary=True)
+        yield for_inference(channels_last)
     if fused and can_fuse(model.architecture):
-        yield FusedNetwork(for_inference)(planes)
+        yield from map(FusedNetwork(for_inference), batches)
 
 
-@cache
 def sample_positions(config: Config) -> Tensor:
     """Return the input planes of fixed positions from random play."""
     return generate_positions(config, _POSITIONS)

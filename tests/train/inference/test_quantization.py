@@ -90,14 +90,17 @@ def test_rounding_that_costs_less_than_float32_stays_in_8_bits():
 
 def test_one_inaccurate_position_does_not_reject_a_model():
     exact = FusedNetwork(fold_batch_norm(load_builtin(HEX8)))
+    positions = generate_positions(HEX8, 32)
 
     def round_badly(planes, wanted):
         outputs = exact(planes, wanted)
+        if planes.data_ptr() != positions.data_ptr():
+            return outputs
         wins = outputs.wins.clone()
         wins[0] = torch.log(0.8 * wins[0].softmax(0) + torch.tensor([0.2, 0.0]))
         return SimpleNamespace(wins=wins, policy=outputs.policy)
 
-    value_error, _ = measure_int8_errors(exact, round_badly, generate_positions(HEX8, 32))
+    value_error, _ = measure_int8_errors(exact, round_badly, positions)
     assert 0.1 / 32 < value_error < MAX_VALUE_ERROR
 
 
