@@ -12,6 +12,7 @@ from functools import partial
 import structlog
 import trio
 
+from ringrift.base.allocator import release_free_memory_periodically, use_single_arena
 from ringrift.base.clock import EventLoopClock, MonotonicClock, SystemClock
 from ringrift.base.disk import DiskFullError
 from ringrift.base.privacy import private_by_default
@@ -28,7 +29,6 @@ from ringrift.node.lifecycle.restarts import (
     EXIT_UNAVAILABLE,
 )
 from ringrift.node.node import Node
-from ringrift.node.runtime.allocator import release_free_memory_periodically, use_single_arena
 from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable

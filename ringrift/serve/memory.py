@@ -13,7 +13,7 @@ BYTES_PER_DEFAULT_WORKER = GIB
 MIN_WORKER_BYTES = 352 * MIB
 """PyTorch's CPU build, the kernels, the twelve built-in models and a level-10 tree."""
 CUDA_BUILD_BYTES = 120 * MIB
-"""What a worker also needs with a CUDA build, which initializes its libraries without a GPU too."""
+"""A worker's extra memory with a CUDA build, which loads its libraries even without a GPU."""
 SERVER_BYTES = 128 * MIB
 """The server process, a health check, and the pages of shared libraries that are in use."""
 MIN_BUFFERED_BYTES = 32 * MIB

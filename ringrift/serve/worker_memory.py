@@ -4,10 +4,10 @@ import gc
 
 import psutil
 
+from ringrift.base.allocator import release_free_memory
 from ringrift.base.bounded import MIB
 from ringrift.base.format import format_limit
 from ringrift.player.memory import SearchMemory
-from ringrift.train.base.process import trim_heap
 
 MIN_SEARCH_BYTES = 24 * MIB
 """Enough for level 9. A worker uses this even if it exceeds its share, or it could not play."""
@@ -34,7 +34,7 @@ class WorkerMemory:
         """Discard all analyzers, and measure how much memory is left for new ones."""
         self.search.evict_above(0)
         gc.collect()
-        trim_heap()
+        release_free_memory()
         free_bytes = self._share_bytes - _measure_private_bytes() - _REQUEST_BYTES
         self.search.max_bytes = max(MIN_SEARCH_BYTES, free_bytes)
 

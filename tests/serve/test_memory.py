@@ -4,6 +4,7 @@ import json
 import platform
 import tracemalloc
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -11,6 +12,7 @@ import torch
 from ringrift import Game, Model
 from ringrift.base.bounded import GIB, KIB, MIB
 from ringrift.builtin import get_model_path
+from ringrift.cli.serve import _plan_memory
 from ringrift.engine.config import Config
 from ringrift.player.memory import SearchMemory
 from ringrift.serve.decoding import decode_move_request, decode_web_request
@@ -45,6 +47,17 @@ def test_limit_that_is_too_small_is_explained_with_one_that_suffices(has_cuda, n
     assert f"1 worker needs {needed_mib} MiB" in shortage
     assert plan_memory(needed_mib * MIB, 2).describe_shortage(has_cuda=has_cuda) is None
     assert "lower --workers" in plan_memory(GIB, 8, workers=4).describe_shortage(has_cuda=has_cuda)
+
+
+@pytest.mark.parametrize("has_cuda", [False, True])
+def test_command_warns_in_512_mib_only_with_a_cuda_build(monkeypatch, has_cuda):
+    warnings = []
+    memory = SimpleNamespace(total_bytes=512 * MIB)
+    monkeypatch.setattr("ringrift.base.limits.detect_usable_memory", lambda: memory)
+    monkeypatch.setattr("ringrift.cli.serve.has_cuda_build", lambda: has_cuda)
+    monkeypatch.setattr("ringrift.cli.serve.warn", warnings.append)
+    _plan_memory(None)
+    assert bool(warnings) == has_cuda
 
 
 def test_cuda_build_is_detected_as_pytorch_reports_it():

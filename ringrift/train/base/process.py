@@ -33,13 +33,6 @@ def release_freed_memory() -> None:
     _configure_allocator(_MIN_RELEASED_BYTES, 4 * _MIN_RELEASED_BYTES)
 
 
-def trim_heap() -> None:
-    """Return the free pages of glibc's heap to the OS, including those between used blocks."""
-    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if malloc_trim is not None:
-        malloc_trim(0)
-
-
 def retain_freed_memory() -> None:
     """Configure glibc to reuse freed memory. This has no effect with other C libraries.
 

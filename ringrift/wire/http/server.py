@@ -1,4 +1,4 @@
-"""Serve HTTP with hypercorn, and keep failed or abandoned connections from piling up.
+"""Serve HTTP with hypercorn, and close failed or abandoned connections.
 
 Hypercorn has no connection limit, and keeps a connection open after a client disconnects or a
 response fails, so a node could run out of descriptors. `SafeTCPServer` and `ClosingProtocol` close

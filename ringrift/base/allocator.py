@@ -1,4 +1,4 @@
-"""Return a node's freed memory to the operating system.
+"""Return a process's freed memory to the operating system.
 
 glibc gives each thread its own heap, called an arena, and keeps the pages that are freed in it. A
 node runs scans, database queries and rating fits on a pool of threads, so its resident memory can

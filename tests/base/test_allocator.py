@@ -8,7 +8,7 @@ import pytest
 
 SCRIPT = """
 import threading, psutil
-from ringrift.node.runtime.allocator import release_free_memory, use_single_arena
+from ringrift.base.allocator import release_free_memory, use_single_arena
 
 def allocate():
     bytes(bytearray(30_000_000))  # Freeing a large block raises glibc's trim threshold.
