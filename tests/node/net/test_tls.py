@@ -11,7 +11,7 @@ import pytest
 import trio
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import PlainTextResponse
+from starlette.responses import PlainTextResponse, StreamingResponse
 from starlette.routing import Route
 
 from ringrift.base.clock import SystemClock
@@ -26,6 +26,14 @@ from tests.support.node.net.authority import NOW, Certificates
 
 async def _hello(_: Request) -> PlainTextResponse:
     return PlainTextResponse("hello")
+
+
+async def _stream_then_stay_silent(_: Request) -> StreamingResponse:
+    async def parts() -> AsyncIterator[str]:
+        yield "hello"
+        await trio.sleep_forever()
+
+    return StreamingResponse(parts())
 
 
 class TlsNode:
@@ -55,7 +63,9 @@ class TlsNode:
             SystemClock(),
             is_trusted=self.is_trusted,
             accept=self.mesh.accept,
-            app=Starlette(routes=[Route("/hello", _hello)]),
+            app=Starlette(
+                routes=[Route("/hello", _hello), Route("/silent", _stream_then_stay_silent)]
+            ),
         )
 
     @property
@@ -150,14 +160,19 @@ async def test_unreachable_address_raises_link_error() -> None:
             await TlsDialer(lambda: contexts, lambda subject: True)("v", target)
 
 
-async def test_peer_port_also_serves_https() -> None:
-    certificates = Certificates()
-    voter = TlsNode("v", certificates)
+def _build_anonymous_context(certificates: Certificates) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(
         cadata=encode_certificates(certificates.root.certificate).decode()
     )
+    return context
+
+
+async def test_peer_port_also_serves_https() -> None:
+    certificates = Certificates()
+    voter = TlsNode("v", certificates)
+    context = _build_anonymous_context(certificates)
     host, port = voter.address
     async with run_nodes(voter), httpx.AsyncClient(verify=context) as client:
         response = await client.get(f"https://{host}:{port}/hello")
@@ -167,6 +182,20 @@ async def test_peer_port_also_serves_https() -> None:
         await stream.send_all(b"\x00\xff garbage \r\n\r\n" * 100)
         assert (await client.get(f"https://{host}:{port}/hello")).status_code == 200
         await trio.aclose_forcefully(stream)
+
+
+async def test_client_that_leaves_a_silent_stream_frees_its_connection() -> None:
+    certificates = Certificates()
+    voter = TlsNode("v", certificates)
+    context = _build_anonymous_context(certificates)
+    host, port = voter.address
+    async with run_nodes(voter), httpx.AsyncClient(verify=context) as client:
+        async with client.stream("GET", f"https://{host}:{port}/silent") as response:
+            assert response.status_code == 200
+            assert voter.peer_port.open == 1
+        with trio.fail_after(10):
+            while voter.peer_port.open:
+                await trio.sleep(0.01)
 
 
 async def test_idle_connections_do_not_block_handshakes() -> None:
