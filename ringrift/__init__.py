@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
     from ringrift.train.onnx.inputs import encode_game, encode_planes, index_moves
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "AddressError",

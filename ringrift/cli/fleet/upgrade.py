@@ -2,7 +2,7 @@
 
 ringrift fleet restart gpu-1
 ringrift fleet restart --all
-ringrift fleet upgrade dist/ringrift-0.6.0-py3-none-any.whl
+ringrift fleet upgrade dist/ringrift-0.7.0-py3-none-any.whl
 ringrift fleet upgrade . --exclude 'spot-*'
 ringrift fleet upgrade git+https://git.example.org/ringrift.git@main --follow
 ringrift fleet finalize
