@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.cluster.state.formats import MIN_WORKING_FORMAT
 from tests.support.integration.root_tree import DEBIAN_PYTHON, cached_directory, install_python
 from tests.support.paths import ROOT
 from tests.support.released.releases import RELEASES
@@ -25,8 +26,8 @@ JOB_ENTRY_POINTS = {
 
 
 def dependency_wheels() -> Path:
-    """Return a directory with uv and the dependencies of this checkout and the last release."""
-    *_, release = RELEASES
+    """Return a directory with uv and the dependencies of this checkout and an upgrade's source."""
+    release = next(commit for commit, number in RELEASES.items() if number == MIN_WORKING_FORMAT)
     inputs = (release, _read_requirements(ROOT), (ROOT / "constraints.txt").read_text())
     key = hashlib.sha256(repr(inputs).encode()).hexdigest()[:8]
 
