@@ -42,7 +42,8 @@ def test_planted_fault_is_reported_and_work_continues(
 def test_doctor_validates_and_benchmarks_two_gpus(network: Network) -> None:
     host = network.add_host("node")
     host.env |= build_environment(gpus=2)
-    [result] = json.loads(host.run(RINGRIFT, "doctor", "gpu", "--json"))
+    # A simulated GPU runs `v3` on the CPU, which takes 210 s on two slow, idle cores.
+    [result] = json.loads(host.run(RINGRIFT, "doctor", "gpu", "--json", timeout_s=900))
     assert result["state"] == "ok", result
     assert "2 of 2 GPUs passed" in result["value"] and "positions/s" in result["value"]
     assert any("% busy" in note for note in result["notes"])

@@ -56,7 +56,7 @@ class Host:
         ip(f"-n {namespace} link set eth0 up")
         ip(f"-n {namespace} link set lo up")
 
-    def run(self, *command: str | Path, stdin: str = "") -> str:
+    def run(self, *command: str | Path, stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
         result = subprocess.run(
             [*self.enter, *command],
             input=stdin,
@@ -64,7 +64,7 @@ class Host:
             cwd=self.home,
             capture_output=True,
             text=True,
-            timeout=TIMEOUT_S,
+            timeout=timeout_s,
         )
         assert result.returncode == 0, result.stderr
         return result.stdout.strip()
