@@ -168,16 +168,16 @@ def check_estimates(samples: list[Sample]) -> tuple[list[bool], list[bool]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("fleet", "has_times"),
+    ("fleet", "hours", "has_times"),
     [
-        (FLEET, True),
-        ("cpu:2", False),
-        ("cpu:2,hex8_2p,square19_2p", False),
-        ("cpu:4,hex8_2p,square19_2p", True),
+        (FLEET, 1, True),
+        ("cpu:2", 4, False),  # With twelve configurations, its tests wait up to three hours.
+        ("cpu:2,hex8_2p,square19_2p", 1, False),
+        ("cpu:4,hex8_2p,square19_2p", 1, True),
     ],
 )
-def test_estimates_hold(fleet, has_times):
-    times, limits = check_estimates(simulate(2, fleet, hours=1))
+def test_estimates_hold(fleet, hours, has_times):
+    times, limits = check_estimates(simulate(2, fleet, hours))
     print(f"{sum(times)} of {len(times)} times and {sum(limits)} of {len(limits)} limits held")
     assert limits and bool(times) == has_times
     assert sum(times) >= 0.8 * len(times) and sum(limits) >= 0.8 * len(limits)
