@@ -61,7 +61,10 @@ def compare_with_pytorch(name: str, preset: str, changes: dict) -> None:
     outputs = exported.run(encode_planes(config, planes.numpy(), exported.inputs))
     assert (exported.config, len(outputs)) == (config, 2 if config.players == 2 else 3)
     for head, output in outputs.items():
-        assert np.abs(output - expected[head].numpy()).max() < 0.001, head
+        reference = expected[head].numpy()
+        # The logits of `v3` reach 116, where PyTorch itself is 0.0016 from its float64 result.
+        tolerance = max(0.001, 3e-5 * np.abs(reference).max())
+        assert np.abs(output - reference).max() < tolerance, head
     evaluator = OnnxEvaluator(exported, tables_for(config))
     found = (*evaluator.evaluate(planes.numpy()), evaluator.wins)
     wanted = (outputs["policy"], *compute_utilities(outputs["wins"], outputs.get("ranks")))
